@@ -926,7 +926,7 @@ spec:
                   standby:
                     default: false
                     description: |-
-                      Keeps following the archive with one pod, until `kubectl synod switchover` or `kubectl synod promote --force`
+                      Keeps following the archive with one pod, until `kubectl synod admin switchover` or `kubectl synod admin promote --force`
                       promotes it. Setting it to false does not. Edit: may need a confirmation.
                     type: boolean
                   until:

@@ -66,7 +66,7 @@ pub enum Error {
     },
     /// An object was restored from a backup of another namespace.
     #[error(
-        "{object} was restored from namespace {origin}: when the restore is complete, run `kubectl synod fork {} \
+        "{object} was restored from namespace {origin}: when the restore is complete, run `kubectl synod admin fork {} \
          --namespace {}` to turn the copy into an independent log",
         cluster.name, cluster.namespace
     )]

@@ -32,39 +32,30 @@ async fn a_consumer_advances_only_after_its_command_succeeded() {
     stdout(&synod(socket, &["append", "a", "b", "poison", "d"]));
 
     let mut printing = binary();
-    printing.env("SYNOD_SOCKET", socket).args(["subscribe", "--consumer", "c"]).stdout(Stdio::piped());
+    printing.env("SYNOD_SOCKET", socket).args(["consumer", "subscribe", "c"]).stdout(Stdio::piped());
     let mut printing = printing.stderr(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(printing.stdout.take().unwrap()).lines();
-    assert_eq!(lines.nth(3).unwrap().unwrap(), "4\td");
+    assert_eq!(lines.nth(3).unwrap().unwrap(), "4\t-\t-\td");
     // It would have advanced before it prints this one.
     client.append("e").await.unwrap();
-    assert_eq!(lines.next().unwrap().unwrap(), "5\te");
+    assert_eq!(lines.next().unwrap().unwrap(), "5\t-\t-\te");
     printing.kill().unwrap();
     assert!(stderr(&printing.wait_with_output().unwrap()).contains("--auto-advance"));
     assert_eq!(position(&client).await, 0);
 
     let script = r#"payload="$(cat)"; echo "$SYNOD_ENTRY_INDEX $payload"; [ "$payload" != poison ]"#;
     for delivered in ["1 a\n2 b\n3 poison\n", "3 poison\n"] {
-        let output = synod(socket, &["subscribe", "--consumer", "c", "--", "sh", "-c", script]);
+        let output = synod(socket, &["consumer", "subscribe", "c", "--", "sh", "-c", script]);
         assert!(stderr(&output).contains("sh failed on entry 3"), "{output:?}");
         assert_eq!((output.stdout, position(&client).await), (delivered.into(), 2));
     }
-    let output = synod(socket, &["subscribe", "--consumer", "c", "--", "/no/such/program"]);
+    let output = synod(socket, &["consumer", "subscribe", "c", "--", "/no/such/program"]);
     assert!(stderr(&output).contains("cannot be started"), "{output:?}");
-    let batches = [
-        "subscribe",
-        "--consumer",
-        "c",
-        "--batch",
-        "2",
-        "--",
-        "sh",
-        "-c",
-        "cat; [ $SYNOD_ENTRY_INDEX -lt 5 ]",
-    ];
+    let batches =
+        ["consumer", "subscribe", "c", "--batch", "2", "--", "sh", "-c", "cat; [ $SYNOD_ENTRY_INDEX -lt 5 ]"];
     assert_eq!(
         (synod(socket, &batches).stdout, position(&client).await),
-        ("3\tpoison\n4\td\n5\te\n".into(), 4)
+        ("3\t-\t-\tpoison\n4\t-\t-\td\n5\t-\t-\te\n".into(), 4)
     );
 }
 
@@ -74,8 +65,8 @@ async fn options_take_units_and_errors_name_the_right_one() {
     let member = &cluster.members[0];
     let target = format!("unix://{}", member.socket.display());
     assert_eq!(stdout(&synod(Path::new(&target), &["append", "a"])), "1\n");
-    for (since, entries) in [("1h", "1\ta\n"), ("2020-01-01", "1\ta\n"), ("2200-01-01", "")] {
-        assert_eq!(stdout(&synod(&member.socket, &["tail", "--since", since])), entries, "{since}");
+    for (since, entries) in [("1h", "1\t-\t-\ta\n"), ("2020-01-01", "1\t-\t-\ta\n"), ("2200-01-01", "")] {
+        assert_eq!(stdout(&synod(&member.socket, &["read", "--since", since])), entries, "{since}");
     }
     let settings = member.admin(&["settings", "--retain-age", "7d", "--retain-bytes", "1GiB"]);
     let settings = serde_json::from_str::<Value>(stdout(&settings)).unwrap().to_string();
@@ -85,7 +76,7 @@ async fn options_take_units_and_errors_name_the_right_one() {
     let nowhere = synod(&member.socket, &["admin", "settings", "--data-dir", "/nowhere"]);
     assert!(stderr(&nowhere).contains("--data-dir") && !stderr(&nowhere).contains("--socket"), "{nowhere:?}");
 
-    stdout(&synod(&member.socket, &["tail", "--log-id", &cluster.cluster_id.to_string()]));
+    stdout(&synod(&member.socket, &["read", "--log-id", &cluster.cluster_id.to_string()]));
     assert!(
         stderr(&synod(&member.socket, &["append", "b", "--log-id", "00000000-0000-4000-8000-000000000000"]))
             .contains("OTHER_LOG")
@@ -132,12 +123,12 @@ async fn an_idle_subscriber_keeps_its_consumer_and_finishes_its_command_at_sigte
     let cluster = Cluster::start_formed(1).await;
     let (socket, client) = (&cluster.members[0].socket, cluster.members[0].client());
     for name in ["c", "witness"] {
-        stdout(&synod(socket, &["consumers", "register", name, "--expiry", "10s"]));
+        stdout(&synod(socket, &["consumer", "register", name, "--expiry", "10s"]));
     }
     let mut subscriber = binary();
     subscriber.env("SYNOD_SOCKET", socket).args([
+        "consumer",
         "subscribe",
-        "--consumer",
         "c",
         "--",
         "sh",

@@ -23,7 +23,7 @@ async fn commands_print_expected_output() {
     for what in ["ready", "leader", "socket"] {
         run_at_socket(socket, &["wait", "--for", what]);
     }
-    run_at_socket(socket, &["probe", "--ready"]);
+    run_at_socket(socket, &["wait", "--timeout=0"]);
     assert_eq!(run_at_socket(socket, &["append", "one", ""]), "1\n2\n");
     assert_eq!(json(&run_at_socket(socket, &["append", "-o", "json", "three"]))["last_index"], 3);
     let mut lines = binary();
@@ -34,14 +34,14 @@ async fn commands_print_expected_output() {
     let rejected = ["append", "--expected", "5", "late"];
     let output = binary().args(rejected).arg("--socket").arg(socket).output().unwrap();
     assert!(stderr(&output).contains("entry 6 matches"), "{}", stderr(&output));
-    assert_eq!(run_at_socket(socket, &["tail", "-n", "3"]), "4\tfour\n5\t\n6\tsix\n");
-    let first = run_at_socket(socket, &["tail", "--from", "1", "-o", "json"]);
+    assert_eq!(run_at_socket(socket, &["read", "-n", "3"]), "4\t-\t-\tfour\n5\t-\t-\t\n6\t-\t-\tsix\n");
+    let first = run_at_socket(socket, &["read", "--from", "1", "-o", "json"]);
     assert_eq!(json(first.lines().next().unwrap())["text"], "one");
     run_at_socket(socket, &["append", "--header", "content-type=text/plain", "--header", "x==", "a", "b"]);
-    let headed = run_at_socket(socket, &["tail", "-n", "2", "-o", "json"]);
+    let headed = run_at_socket(socket, &["read", "-n", "2", "-o", "json"]);
     let second = json(headed.lines().nth(1).unwrap());
     // Both entries are from one batch, so they have the same time.
-    let since = run_at_socket(socket, &["tail", "--since", second["time"].as_str().unwrap(), "-o", "json"]);
+    let since = run_at_socket(socket, &["read", "--since", second["time"].as_str().unwrap(), "-o", "json"]);
     assert_eq!(since, headed);
     for line in headed.lines().map(json) {
         assert_eq!(line["headers"], serde_json::json!({"content-type": "text/plain", "x": "="}));
@@ -51,12 +51,12 @@ async fn commands_print_expected_output() {
     let status = json(&run_at_socket(socket, &["status", "-o", "json"]));
     assert_eq!(status["cluster_id"], cluster.cluster_id.to_string());
     assert_eq!((&status["ready"], &status["last_index"]), (&Value::from(true), &Value::from(8)));
-    let members = json(&run_at_socket(socket, &["members", "-o", "json"]));
+    let members = json(&run_at_socket(socket, &["admin", "members", "-o", "json"]));
     assert_eq!(members.as_array().unwrap().len(), 3);
-    let history = json(&run_at_socket(socket, &["cluster-history", "-o", "json"]));
+    let history = json(&run_at_socket(socket, &["admin", "cluster-history", "-o", "json"]));
     assert_eq!(history["configurations"][0]["voters"].as_array().unwrap().len(), 3);
-    for command in ["status", "members", "cluster-history"] {
-        let text = run_at_socket(socket, &[command]);
+    for command in [&["status"][..], &["admin", "members"], &["admin", "cluster-history"]] {
+        let text = run_at_socket(socket, command);
         assert!(text.contains("n0") && text.lines().all(|line| line.chars().count() <= 80), "{text}");
     }
     let help = command(&["--help"]);
@@ -109,7 +109,7 @@ fn dev_runs_a_cluster() {
     // The data is still there.
     let (dev, sockets) = start_dev(dir.path(), "3");
     for socket in &sockets {
-        let log = run_at_socket(Path::new(socket), &["tail"]);
+        let log = run_at_socket(Path::new(socket), &["read"]);
         assert_eq!(log.lines().count(), 3, "{log}");
     }
     interrupt(dev);
@@ -190,8 +190,8 @@ fn dev_injects_faults() {
 /// The ids of the configured members, as one member has them.
 fn member_ids(socket: &Path) -> Vec<Value> {
     // The linearizable read waits until this member has applied the last change.
-    assert_eq!(run_at_socket(socket, &["tail", "--raw"]), "kept\n");
-    let members = json(&run_at_socket(socket, &["members", "-o", "json"]));
+    assert_eq!(run_at_socket(socket, &["read", "--payload-only"]), "kept\n");
+    let members = json(&run_at_socket(socket, &["admin", "members", "-o", "json"]));
     members.as_array().unwrap().iter().map(|member| member["member"].clone()).collect()
 }
 
@@ -253,7 +253,7 @@ async fn lines_are_appended_together() {
     let script = format!("seq 50000 | {program} append --socket {socket} | head -1");
     let output = std::process::Command::new("bash").args(["-o", "pipefail", "-c", &script]).output().unwrap();
     assert_eq!((output.status.code(), &output.stdout[..]), (Some(0), &b"1\n"[..]));
-    let log = run_at_socket(&cluster.members[0].socket, &["tail", "--raw", "--from", "1"]);
+    let log = run_at_socket(&cluster.members[0].socket, &["read", "--payload-only", "--from", "1"]);
     assert!(log.lines().map(str::to_owned).eq((1..=50_000).map(|number: u32| number.to_string())));
 }
 
@@ -275,12 +275,12 @@ fn exit_code_and_error(command: Child) -> (Option<i32>, Value) {
 const LOG_COMMANDS: [&[&str]; 12] = [
     &["append", "x"],
     &["append"],
-    &["tail"],
-    &["read", "1"],
-    &["subscribe", "--consumer", "c"],
-    &["role"],
-    &["consumers", "list"],
-    &["consumers", "register", "c"],
+    &["read"],
+    &["read", "--last=1"],
+    &["consumer", "subscribe", "c"],
+    &["admin", "role"],
+    &["consumer", "list"],
+    &["consumer", "register", "c"],
     &["checkpoint", "list"],
     &["checkpoint", "delete", "default"],
     &["checkpoint", "save", "1", "/dev/null"],
@@ -299,7 +299,7 @@ async fn unreachable_member_differs_from_rejection() {
         rustix::process::kill_process(pid, signal).unwrap();
     };
     member.pause();
-    let others: [&[&str]; 5] = [&["status"], &["members"], &["cluster-history"], &["probe"], &["wait"]];
+    let others: [&[&str]; 4] = [&["status"], &["admin", "members"], &["admin", "cluster-history"], &["wait"]];
     let mut request = Vec::new();
     for arguments in LOG_COMMANDS.iter().chain(&others) {
         for socket in [&member.socket, &missing] {
@@ -372,16 +372,16 @@ async fn the_last_entries_of_a_trimmed_log_are_printed() {
         if first > 1 { Ok(first) } else { Err(first) }
     })
     .await;
-    let last = run_at_socket(socket, &["tail", "-n", "1000000"]);
+    let last = run_at_socket(socket, &["read", "-n", "1000000"]);
     let index = |line: &str| line.split_once('\t').unwrap().0.parse::<u64>().unwrap();
     let (begins, ends) = (index(last.lines().next().unwrap()), index(last.lines().last().unwrap()));
     assert!(begins >= first && ends % 1_000 == 0, "{first} {begins} {ends}");
-    for command in [&["tail", "--from", "1", "-o", "json"][..], &["read", "1", "-o", "json"]] {
+    for command in [&["read", "--from", "1", "-o", "json"][..], &["read", "-o", "json"]] {
         let (code, error) = exit_code_and_error(start(socket, command));
         assert_eq!((code, &error["reason"]), (Some(1), &"COMPACTED".into()), "{error}");
         assert!(error["first_index"].as_u64().unwrap() >= first, "{error}");
     }
-    let (_, error) = exit_code_and_error(start(socket, &["read", "1", "9999999", "-o", "json"]));
+    let (_, error) = exit_code_and_error(start(socket, &["read", "--to=9999999", "-o", "json"]));
     assert_eq!((&error["reason"], &error["tail"]), (&"BEYOND_TAIL".into(), &ends.into()));
 }
 
@@ -408,7 +408,7 @@ async fn exit_codes_report_the_outcome() {
     for (command, done) in [
         ("append d", "the entries are in the log at 2 to 2"),
         ("append < <(echo e)", "1 lines are in the log, the last at index "),
-        ("consumers register c", "the position of c is 0"),
+        ("consumer register c", "the position of c is 0"),
         ("checkpoint save 1 /dev/null", "saved: index 1, 0 bytes"),
     ] {
         let unwritable = format!(
@@ -457,11 +457,10 @@ async fn no_command_prints_a_character_that_reorders_text() {
     let cluster = Cluster::start_formed(1).await;
     let (socket, name) = (&cluster.members[0].socket, "a\u{202e}b");
     run_at_socket(socket, &["append", "--tag", name, name]);
-    run_at_socket(socket, &["consumers", "register", name]);
+    run_at_socket(socket, &["consumer", "register", name]);
     for command in [
-        &["tail"][..],
-        &["read", "1"],
-        &["consumers", "list"],
+        &["read"][..],
+        &["consumer", "list"],
         &["queue", "create", name, "--tag", name],
         &["queue", "list"],
         &["queue", "get", name],
@@ -481,8 +480,8 @@ async fn entries_are_escaped() {
     let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     run_at_socket(socket, &["append", "a\n2\tb\u{1b}[31m"]);
-    assert_eq!(run_at_socket(socket, &["tail"]), "1\ta\\n2\\tb\\u{1b}[31m\n");
-    assert_eq!(run_at_socket(socket, &["tail", "--raw"]), "a\n2\tb\u{1b}[31m\n");
+    assert_eq!(run_at_socket(socket, &["read"]), "1\t-\t-\ta\\n2\\tb\\u{1b}[31m\n");
+    assert_eq!(run_at_socket(socket, &["read", "--payload-only"]), "a\n2\tb\u{1b}[31m\n");
     // The bytes of a file form one entry, and a consumer gets each entry once.
     let file = cluster.dir.path().join("file");
     std::fs::write(&file, b"two\nlines\xff").unwrap();
@@ -490,7 +489,7 @@ async fn entries_are_escaped() {
     let reads = |expected: &[&str]| {
         let mut reader = binary();
         reader
-            .args(["subscribe", "--consumer", "c", "--auto-advance", "--socket"])
+            .args(["consumer", "subscribe", "c", "--auto-advance", "--socket"])
             .arg(socket)
             .stdout(Stdio::piped());
         let mut reader = reader.spawn().unwrap();
@@ -498,16 +497,16 @@ async fn entries_are_escaped() {
         let lines: Vec<String> = lines.map(Result::unwrap).collect();
         assert_eq!(lines, expected);
         let last: u64 = expected.last().unwrap().split_once('\t').unwrap().0.parse().unwrap();
-        while json(&run_at_socket(socket, &["consumers", "list", "-o", "json"]))["consumers"][0]["index"]
+        while json(&run_at_socket(socket, &["consumer", "list", "-o", "json"]))["consumers"][0]["index"]
             != last
         {}
         reader.kill().unwrap();
         reader.wait().unwrap();
     };
-    reads(&["1\ta\\n2\\tb\\u{1b}[31m", "2\ttwo\\nlines\\xff"]);
+    reads(&["1\t-\t-\ta\\n2\\tb\\u{1b}[31m", "2\t-\t-\ttwo\\nlines\\xff"]);
     run_at_socket(socket, &["append", "three"]);
-    reads(&["3\tthree"]);
-    assert!(without_member(&["completion", "bash"]).contains("consumers"));
+    reads(&["3\t-\t-\tthree"]);
+    assert!(without_member(&["admin", "completion", "bash"]).contains("consumer"));
 }
 
 /// A leader that stops right after an append records what is chosen, so that its disk shows every acknowledged
@@ -520,7 +519,7 @@ async fn the_disk_of_a_stopped_leader_shows_what_it_acknowledged() {
     for entries in 1..=5_usize {
         run_at_socket(&member.socket, &["append", "one more"]);
         assert_eq!(member.terminate(), Some(0));
-        let exported = command(&["export", member.data_dir.to_str().unwrap()]);
+        let exported = command(&["admin", "export", member.data_dir.to_str().unwrap()]);
         assert_eq!(String::from_utf8_lossy(&exported.stdout).lines().count(), entries);
         member.start();
         member.ready().await;
@@ -534,20 +533,22 @@ async fn read_by_index_and_print_role() {
     let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     run_at_socket(socket, &["append", "a", "b", "c"]);
-    assert_eq!(run_at_socket(socket, &["read", "2"]), "2\tb\n3\tc\n");
-    assert_eq!(run_at_socket(socket, &["read", "1", "2", "--raw"]), "a\nb\n");
-    for range in [&["4"][..], &["3", "4"]] {
+    assert_eq!(run_at_socket(socket, &["read", "--from=2"]), "2\t-\t-\tb\n3\t-\t-\tc\n");
+    assert_eq!(run_at_socket(socket, &["read", "--to=2", "--payload-only"]), "a\nb\n");
+    assert_eq!(run_at_socket(socket, &["read", "--last=1", "--to=2", "--payload-only"]), "b\n");
+    assert_eq!(run_at_socket(socket, &["read", "--from=4"]), "");
+    for range in [&["--from=5"][..], &["--from=3", "--to=5"]] {
         let beyond = binary().arg("read").args(range).arg("--socket").arg(socket).output().unwrap();
         assert!(
-            stderr(&beyond).contains("the log ends at 3: there is no entry 4 yet"),
+            stderr(&beyond).contains("the log ends at 3: there is no entry 5 yet"),
             "{}",
             stderr(&beyond)
         );
     }
-    let role = json(&run_at_socket(socket, &["role", "-o", "json"]));
+    let role = json(&run_at_socket(socket, &["admin", "role", "-o", "json"]));
     let epoch = role["fencing_epoch"].as_u64().unwrap();
     assert!(role["leads"] == true && epoch > 0, "{role}");
-    assert_eq!(run_at_socket(socket, &["role"]), format!("leader\t{epoch}\n"));
+    assert_eq!(run_at_socket(socket, &["admin", "role"]), format!("leader\t{epoch}\n"));
 }
 
 fn without_member(arguments: &[&str]) -> String {

@@ -136,7 +136,7 @@ async fn the_slowest_consumer_holds_back_the_trim() {
 }
 
 fn run(member: &Member, arguments: &[&str]) -> std::process::Output {
-    binary().arg("consumers").args(arguments).arg("--socket").arg(&member.socket).output().unwrap()
+    binary().arg("consumer").args(arguments).arg("--socket").arg(&member.socket).output().unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -164,10 +164,10 @@ async fn cli_matches_the_api() {
     assert_eq!(output(&["register", "billing", "--expiry", "3600s"]), "1\n");
     let short = run(member, &["register", "billing", "--expiry", "9s"]);
     assert!(!short.status.success() && stderr(&short).contains("10 s"), "{}", stderr(&short));
-    output(&["remove", "mail"]);
+    output(&["delete", "mail"]);
     let unknown = run(member, &["advance", "mail", "3"]);
     assert!(!unknown.status.success() && stderr(&unknown).contains("register it first"));
-    for arguments in [&["consumers", "--help"][..], &["consumers", "register", "--help"]] {
+    for arguments in [&["consumer", "--help"][..], &["consumer", "register", "--help"]] {
         let help = binary().args(arguments).output().unwrap();
         let help = String::from_utf8(help.stdout).unwrap();
         assert!(help.contains("--help") && help.lines().all(|line| line.len() <= 80), "{help}");

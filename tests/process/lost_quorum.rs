@@ -20,7 +20,7 @@ fn stdout_json(output: &Output) -> Value {
 }
 
 fn run_verify(dir: &Path) -> Output {
-    command(&["fsck", dir.to_str().unwrap(), "-o", "json"])
+    command(&["admin", "fsck", dir.to_str().unwrap(), "-o", "json"])
 }
 
 fn checkpoint_file(dir: &Path) -> PathBuf {
@@ -75,7 +75,7 @@ async fn recovery_keeps_application_checkpoints() {
     let to = cluster.dir.path().join("new");
     let recover = |from: [usize; 2], more: &[&str]| {
         let from = from.map(|n| dirs[n].to_str().unwrap());
-        let base = ["recover", "--from", from[0], "--from", from[1], "--to", to.to_str().unwrap()];
+        let base = ["admin", "recover", "--from", from[0], "--from", from[1], "--to", to.to_str().unwrap()];
         command(&[&base[..], &["--name", "new", "-o", "json"], more].concat())
     };
     // Without an intact copy, the checkpoint is reported as lost; nothing is done yet.
@@ -87,9 +87,19 @@ async fn recovery_keeps_application_checkpoints() {
     // A copy, as a member that was killed needs it, has the checkpoint as well.
     let closed = cluster.dir.path().join("closed");
     let (from, copy) = (dirs[2].to_str().unwrap(), closed.to_str().unwrap());
-    assert!(command(&["inspect", from, "--copy-to", copy]).status.success());
-    let of_copy =
-        command(&["recover", "--from", copy, "--to", to.to_str().unwrap(), "--name", "new", "-o", "json"]);
+    assert!(command(&["admin", "inspect", from, "--copy-to", copy]).status.success());
+    let of_copy = command(&[
+        "admin",
+        "recover",
+        "--from",
+        copy,
+        "--to",
+        to.to_str().unwrap(),
+        "--name",
+        "new",
+        "-o",
+        "json",
+    ]);
     assert_eq!(stdout_json(&of_copy)["checkpoints"][0]["from"], json!(copy));
     let destroyed = plan["must_be_destroyed"][0].as_str().unwrap();
     let confirm = plan["approve"].as_str().unwrap();
@@ -133,7 +143,7 @@ async fn undecodable_entry_is_skipped_only_on_request() {
 
     let to = cluster.dir.path().join("new");
     let recover = |more: &[&str]| {
-        let base = ["recover", "--from", dir.to_str().unwrap(), "--to", to.to_str().unwrap()];
+        let base = ["admin", "recover", "--from", dir.to_str().unwrap(), "--to", to.to_str().unwrap()];
         command(&[&base[..], &["--name", "new", "-o", "json"], more].concat())
     };
     let rejected = recover(&[]);
@@ -166,7 +176,7 @@ async fn undecodable_entry_is_skipped_only_on_request() {
 async fn nothing_is_recovered_without_a_report() {
     let cluster = stopped_cluster(b"a state").await;
     let to = cluster.dir.path().join("new");
-    let mut all = vec!["recover", "--to", to.to_str().unwrap(), "--name", "new", "-o", "json"];
+    let mut all = vec!["admin", "recover", "--to", to.to_str().unwrap(), "--name", "new", "-o", "json"];
     for member in &cluster.members {
         all.extend(["--from", member.data_dir.to_str().unwrap()]);
     }
@@ -212,7 +222,7 @@ async fn recovery_from_copies_of_different_times() {
     // A single copy can serve as a backup if the others are gone.
     let to = place.join("from-one");
     let recover = |from: &[PathBuf], to: &Path, more: &[&str]| {
-        let mut all = vec!["recover", "--to", to.to_str().unwrap(), "--name", "new", "-o", "json"];
+        let mut all = vec!["admin", "recover", "--to", to.to_str().unwrap(), "--name", "new", "-o", "json"];
         from.iter().for_each(|dir| all.extend(["--from", dir.to_str().unwrap()]));
         command(&[&all[..], more].concat())
     };

@@ -116,7 +116,7 @@ async fn snapshots_that_a_forgotten_consumer_holds() {
     check_peak_memory(&format!("{keys} keys"), &cluster.members);
     for member in &mut cluster.members {
         member.terminate();
-        let output = crate::common::command(&["fsck", member.data_dir.to_str().unwrap()]);
+        let output = crate::common::command(&["admin", "fsck", member.data_dir.to_str().unwrap()]);
         let output = String::from_utf8_lossy(&output.stdout).into_owned();
         let words: Vec<&str> = output.split_whitespace().collect();
         let at = words.iter().position(|word| word.starts_with("snapshots")).unwrap();

@@ -28,7 +28,8 @@ async fn full_output_is_not_reported_as_full_disk() {
         appended.starts_with("synod: the entries are in the log at 1 to 1, but that cannot be printed: "),
         "{appended}"
     );
-    for arguments in [&["tail"][..], &["status"], &["status", "-o", "json"], &["completion", "bash"]] {
+    for arguments in [&["read"][..], &["status"], &["status", "-o", "json"], &["admin", "completion", "bash"]]
+    {
         let output = run_with_full_stdout(socket, arguments);
         let errors = stderr(&output);
         assert_eq!(output.status.code(), Some(1), "{errors}");

@@ -73,18 +73,18 @@ fn create_data_dir(damaged: &[u64]) -> tempfile::TempDir {
 fn a_directory_is_shown_checked_and_exported_without_a_change() {
     let dir = create_data_dir(&[]);
     let before = file_contents(dir.path());
-    let printed = json(&run(&["inspect", path_str(dir.path()), "-o", "json"]));
+    let printed = json(&run(&["admin", "inspect", path_str(dir.path()), "-o", "json"]));
     assert_eq!((&printed["last_index"], &printed["chosen_through"]), (&Json::from(3), &Json::from(3)));
     assert_eq!(printed["configuration"]["voters"].as_object().unwrap().len(), 3);
-    let people = run(&["inspect", path_str(dir.path())]);
+    let people = run(&["admin", "inspect", path_str(dir.path())]);
     let people = String::from_utf8(people.stdout).unwrap();
     assert!(people.lines().all(|line| line.chars().count() <= 80), "{people}");
-    let verified = json(&run(&["fsck", path_str(dir.path()), "-o", "json"]));
+    let verified = json(&run(&["admin", "fsck", path_str(dir.path()), "-o", "json"]));
     assert_eq!(
         (&verified["healthy"], &verified["rows"], &verified["entries"]),
         (&Json::from(true), &Json::from(3), &Json::from(3))
     );
-    let exported = run(&["export", path_str(dir.path()), "--from", "2"]);
+    let exported = run(&["admin", "export", path_str(dir.path()), "--from", "2"]);
     let exported = String::from_utf8(exported.stdout).unwrap();
     assert_eq!(exported, "{\"index\":2,\"text\":\"two\"}\n{\"index\":3,\"text\":\"three\"}\n");
     assert_eq!(file_contents(dir.path()), before);
@@ -94,12 +94,12 @@ fn a_directory_is_shown_checked_and_exported_without_a_change() {
 #[test]
 fn export_warns_of_entries_that_it_leaves_out() {
     let dir = create_data_dir(&[]);
-    assert_eq!(String::from_utf8(run(&["export", path_str(dir.path())]).stderr).unwrap(), "");
+    assert_eq!(String::from_utf8(run(&["admin", "export", path_str(dir.path())]).stderr).unwrap(), "");
     let mut opened = open(dir.path(), None).unwrap();
     let accepted = Write::Record(SlotRecord { chosen: false, ..batch(4, "four") });
     opened.storage.commit(opened.state.written.next(), &mut [accepted].iter()).unwrap();
     drop(opened);
-    let exported = run(&["export", path_str(dir.path())]);
+    let exported = run(&["admin", "export", path_str(dir.path())]);
     assert_eq!(String::from_utf8(exported.stdout).unwrap().lines().count(), 3);
     let warning = String::from_utf8(exported.stderr).unwrap();
     assert!(warning.contains("up to index 4, but those after index 3 are not exported"), "{warning}");
@@ -109,11 +109,11 @@ fn export_warns_of_entries_that_it_leaves_out() {
 #[test]
 fn damage_is_named_and_never_exported() {
     let dir = create_data_dir(&[2]);
-    let verified = run(&["fsck", path_str(dir.path()), "-o", "json"]);
+    let verified = run(&["admin", "fsck", path_str(dir.path()), "-o", "json"]);
     assert!(!verified.status.success());
     let found: Json = serde_json::from_slice(&verified.stdout).unwrap();
     assert_eq!(found["damaged"], Json::from(vec!["slot 2 in segment-0000000001.redb: fails its checksum"]));
-    let exported = run(&["export", path_str(dir.path())]);
+    let exported = run(&["admin", "export", path_str(dir.path())]);
     assert!(!exported.status.success());
     assert!(!String::from_utf8(exported.stdout).unwrap().contains("two"));
 }
@@ -133,7 +133,10 @@ fn a_damaged_snapshot_is_named_and_not_used() {
     let snapshot = Write::Snapshot { slot: Slot(3), state: state.clone() };
     opened.storage.commit(opened.state.written.next(), &mut [snapshot].iter()).unwrap();
     drop(opened);
-    assert_eq!(json(&run(&["fsck", path_str(dir.path()), "-o", "json"]))["snapshots"], Json::from(1));
+    assert_eq!(
+        json(&run(&["admin", "fsck", path_str(dir.path()), "-o", "json"]))["snapshots"],
+        Json::from(1)
+    );
     let path = dir.path().join(DIRECTORY).join("segment-0000000001.redb");
     let mut file = std::fs::read(&path).unwrap();
     let places: Vec<usize> =
@@ -141,16 +144,26 @@ fn a_damaged_snapshot_is_named_and_not_used() {
     assert!(!places.is_empty());
     places.iter().for_each(|place| file[place + state.len() / 2] ^= 1);
     std::fs::write(&path, file).unwrap();
-    let verified = run(&["fsck", path_str(dir.path())]);
+    let verified = run(&["admin", "fsck", path_str(dir.path())]);
     assert!(!verified.status.success());
     let output = String::from_utf8(verified.stdout).unwrap();
     assert!(output.contains("slot 3 fails its checksum"), "{output}");
-    let printed = json(&run(&["inspect", path_str(dir.path()), "-o", "json"]));
+    let printed = json(&run(&["admin", "inspect", path_str(dir.path()), "-o", "json"]));
     assert_eq!((&printed["last_index"], &printed["snapshots"]), (&Json::from(3), &Json::Array(Vec::new())));
     // The log begins at the first slot, and needs no snapshot.
     let to = dir.path().join("new");
-    let recover =
-        ["recover", "--from", path_str(dir.path()), "--to", path_str(&to), "--name", "log-0", "-o", "json"];
+    let recover = [
+        "admin",
+        "recover",
+        "--from",
+        path_str(dir.path()),
+        "--to",
+        path_str(&to),
+        "--name",
+        "log-0",
+        "-o",
+        "json",
+    ];
     assert_eq!(json(&run(&recover))["last_index"], Json::from(3));
     let opened = open(dir.path(), None).unwrap();
     assert!(opened.state.snapshots.is_empty() && opened.state.records.len() == 3);
@@ -165,29 +178,35 @@ fn copy_is_atomic() {
     std::fs::create_dir_all(&half).unwrap();
     let segment = "segment-0000000001.redb";
     std::fs::copy(dir.path().join(DIRECTORY).join(segment), half.join(segment)).unwrap();
-    let rejected = run(&["inspect", path_str(other.path())]);
+    let rejected = run(&["admin", "inspect", path_str(other.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("holds no member"));
-    let copied = run(&["inspect", path_str(dir.path()), "--copy-to", path_str(other.path()), "-o", "json"]);
+    let copied =
+        run(&["admin", "inspect", path_str(dir.path()), "--copy-to", path_str(other.path()), "-o", "json"]);
     assert_eq!(json(&copied)["last_index"], Json::from(3));
     assert!(!half.exists());
-    assert_eq!(json(&run(&["inspect", path_str(other.path()), "-o", "json"]))["last_index"], Json::from(3));
+    assert_eq!(
+        json(&run(&["admin", "inspect", path_str(other.path()), "-o", "json"]))["last_index"],
+        Json::from(3)
+    );
 }
 
 #[test]
 #[ignore = "suite: process"]
 fn unusable_directory_is_rejected_with_a_hint() {
     let empty = tempfile::tempdir().unwrap();
-    let rejected = run(&["inspect", path_str(empty.path())]);
+    let rejected = run(&["admin", "inspect", path_str(empty.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("holds no member"));
     let dir = create_data_dir(&[]);
     let held = open(dir.path(), None).unwrap();
-    let rejected = run(&["fsck", path_str(dir.path())]);
+    let rejected = run(&["admin", "fsck", path_str(dir.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("in use by another process"));
     drop(held);
-    let rejected = run(&["inspect", path_str(dir.path()), "--copy-to", path_str(dir.path())]);
+    let rejected = run(&["admin", "inspect", path_str(dir.path()), "--copy-to", path_str(dir.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("name an empty directory"));
     let copied = empty.path().join("copy");
-    assert!(run(&["inspect", path_str(dir.path()), "--copy-to", path_str(&copied)]).status.success());
+    assert!(
+        run(&["admin", "inspect", path_str(dir.path()), "--copy-to", path_str(&copied)]).status.success()
+    );
 }
 
 /// docs: decisions/0009: all segments are shown, checked and exported; a damaged one is named with
@@ -210,19 +229,19 @@ fn every_segment_is_checked_and_damage_is_named() {
     }
     drop(opened);
     let before = file_contents(dir.path());
-    let printed = json(&run(&["inspect", path_str(dir.path()), "-o", "json"]));
+    let printed = json(&run(&["admin", "inspect", path_str(dir.path()), "-o", "json"]));
     let segments = printed["segments"].as_array().unwrap();
     assert!(segments.len() > 4, "{segments:?}");
     assert_eq!((&printed["last_index"], &printed["rows"]), (&Json::from(40), &Json::from(40)));
-    let verified = json(&run(&["fsck", path_str(dir.path()), "-o", "json"]));
+    let verified = json(&run(&["admin", "fsck", path_str(dir.path()), "-o", "json"]));
     assert_eq!((&verified["rows"], &verified["entries"]), (&Json::from(40), &Json::from(40)));
-    let exported = run(&["export", path_str(dir.path())]);
+    let exported = run(&["admin", "export", path_str(dir.path())]);
     assert_eq!(String::from_utf8(exported.stdout).unwrap().lines().count(), 40);
     // A reader that stops reading is no failure.
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
     let mut unread = Command::new(env!("CARGO_BIN_EXE_synod"));
-    let unread = unread.args(["export", path_str(dir.path())]).stdout(writer).output().unwrap();
+    let unread = unread.args(["admin", "export", path_str(dir.path())]).stdout(writer).output().unwrap();
     assert!(unread.status.success() && unread.stderr.is_empty(), "{unread:?}");
     assert_eq!(file_contents(dir.path()), before);
     // The first bytes of a file identify it as a database.
@@ -231,11 +250,11 @@ fn every_segment_is_checked_and_damage_is_named() {
     let mut damaged = std::fs::read(&path).unwrap();
     damaged[0] ^= 1;
     std::fs::write(&path, damaged).unwrap();
-    let verified = run(&["fsck", path_str(dir.path())]);
+    let verified = run(&["admin", "fsck", path_str(dir.path())]);
     assert!(!verified.status.success());
     assert!(String::from_utf8(verified.stdout).unwrap().contains(second));
-    let exported = String::from_utf8(run(&["export", path_str(dir.path())]).stderr).unwrap();
-    assert!(exported.contains(second) && exported.contains("`synod fsck "), "{exported}");
+    let exported = String::from_utf8(run(&["admin", "export", path_str(dir.path())]).stderr).unwrap();
+    assert!(exported.contains(second) && exported.contains("`synod admin fsck "), "{exported}");
 }
 
 /// docs: protocol.md, "Disaster recovery": a dry run first, an attestation for each missing voter, an
@@ -246,7 +265,7 @@ fn a_lost_quorum_is_recovered_only_with_every_attestation() {
     let (dir, target) = (create_data_dir(&[]), tempfile::tempdir().unwrap());
     let to = target.path().join("new");
     let before = file_contents(dir.path());
-    let base = ["recover", "--from", path_str(dir.path()), "--to", path_str(&to), "--name", "log-0"];
+    let base = ["admin", "recover", "--from", path_str(dir.path()), "--to", path_str(&to), "--name", "log-0"];
     let with = |more: &[&str]| run(&[&base[..], more].concat());
     let plan = json(&with(&["-o", "json"]));
     assert_eq!((&plan["done"], &plan["last_index"]), (&Json::from(false), &Json::from(3)));

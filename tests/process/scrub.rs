@@ -75,7 +75,7 @@ async fn wait_for_two_passes(member: &Member) {
 fn verify(mut cluster: Cluster, member: usize) {
     let member = &mut cluster.members[member];
     assert_eq!(member.terminate(), Some(0));
-    let verified = crate::common::command(&["fsck", member.data_dir.to_str().unwrap()]);
+    let verified = crate::common::command(&["admin", "fsck", member.data_dir.to_str().unwrap()]);
     assert!(verified.status.success(), "{}{}", String::from_utf8_lossy(&verified.stdout), stderr(&verified));
 }
 

@@ -22,7 +22,7 @@ export function consumers(root) {
     render(list, panel("Consumers", "Retention keeps the entries after a consumer's position",
       consumers.length
         ? table("consumers", ["Name", "Position.number", "Lag.number", "Progress.progress", "Expires when idle for.number"], consumers.map((consumer) => row(consumer, response)))
-        : emptyState("There are no consumers", "Register one with ", element("code", {}, "synod consumers register NAME"),
+        : emptyState("There are no consumers", "Register one with ", element("code", {}, "synod consumer register NAME"),
           ". On a client port, only those that your grant covers are listed.")));
     const largest = consumers.toSorted((a, b) => b.lag - a.lag).slice(0, CHART_SERIES);
     addPoint(timeline, { time: Date.now() / 1000, lag: Object.fromEntries(largest.map(({ name, lag }) => [name, lag])) });

@@ -48,7 +48,7 @@ function row({ name, version, time }) {
 function typesPanel(page) {
   if (page instanceof Error) return panel("Types", null, notice(page.message));
   const chip = (type) => element("a.chip.accent", { href: url("/entries", { types: type }) }, printable(type));
-  return panel("Types", page.next && "the first ones; synod types lists all",
+  return panel("Types", page.next && "the first ones; synod stream types lists all",
     page.types.length ? facts([["Stored", page.types.map(chip)]]) : emptyState("No entry has a type"));
 }
 

@@ -21,7 +21,7 @@ pub(super) struct Replace {
     #[command(flatten)]
     cluster: Cluster,
 
-    /// The member's pod, or its id as `kubectl synod members` shows it
+    /// The member's pod, or its id as `kubectl synod admin members` shows it
     member: String,
 }
 

@@ -6,10 +6,14 @@
 mod backup;
 mod change;
 mod convert;
+mod entries;
 mod help;
 mod inject;
 mod kubectl;
 mod preview;
+#[cfg(test)]
+#[path = "../../../tests/repository/quoted_commands.rs"]
+mod quoted_commands;
 mod recover;
 mod report;
 mod tables;
@@ -39,12 +43,7 @@ const OUTCOME_UNKNOWN: u8 = 3;
 /// Time between two polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Inspects and manages Synod's replicated logs.
-///
-/// Start with `kubectl synod status NAME`; `kubectl get paxos` lists the names. If something is wrong,
-/// `kubectl synod why NAME` explains it and suggests a fix.
-///
-/// It runs kubectl with your own permissions, and needs to read PaxosClusters and pods, and to exec in the pods.
+/// Inspects and manages Synod's replicated logs, with your kubectl permissions.
 #[derive(Debug, Parser)]
 #[command(name = "kubectl synod", bin_name = "kubectl synod", version, max_term_width = 80)]
 pub struct Arguments {
@@ -62,17 +61,19 @@ enum Command {
     Status(ClusterArgs),
     /// Explain what a cluster waits for, since when, and how to fix it
     Why(ClusterArgs),
-    /// List the members as their leader sees them
-    Members(ClusterArgs),
-    /// List all configurations and leaderships so far
-    ClusterHistory(ClusterArgs),
     /// Append entries to the log
-    Append(Append),
-    /// Print the last entries of the log; follow it with -f
-    Tail(Tail),
-    /// List the consumers: named positions that the log is not trimmed past
-    Consumers(Consumers),
-    /// Operate work queues: list, pause, and inspect, cancel or retry jobs
+    Append(entries::Append),
+    /// Print entries: all, a range or the last ones; follow with -f
+    Read(entries::Read),
+    /// List, delete and erase streams
+    ///
+    /// Example: kubectl synod stream orders list
+    Stream(MemberCommand),
+    /// List and delete consumers, which hold back retention
+    ///
+    /// Example: kubectl synod consumer orders list
+    Consumer(MemberCommand),
+    /// Manage work queues; inspect, cancel or retry jobs
     ///
     /// Example: kubectl synod queue orders -- jobs webhooks --state retrying
     Queue(MemberCommand),
@@ -82,15 +83,13 @@ enum Command {
     Schedule(MemberCommand),
     /// Show who holds locks
     ///
-    /// Example: kubectl synod lock orders -- --list
+    /// Example: kubectl synod lock orders list
     Lock(MemberCommand),
     /// Read and write the keys of tables
     ///
     /// Example: kubectl synod table orders -- get config theme
     Table(MemberCommand),
-    /// List what each grant holds in the log, or release it
-    Grants(Grants),
-    /// Serve a web UI on this machine: members, charts, entries, consumers and queues
+    /// Serve a web UI on this machine
     ///
     /// It prints the address to open, and runs until Ctrl-C. Nothing is deployed. It is read-only without --allow-actions.
     Ui(ui::Ui),
@@ -99,6 +98,31 @@ enum Command {
     /// It lists restarts, changes of the membership, entries that expire, and jobs that repeat or are skipped. The exit code is 0 if
     /// nothing is at risk, 4 if a change could lose entries or repeat or skip jobs, and 1 if the manifest is rejected.
     Plan(preview::Preview),
+    /// Print a PaxosCluster that runs a Deployment's pods
+    Convert(convert::Convert),
+    /// Print a manifest whose pods can use a log, through a proxy
+    ///
+    /// It adds the proxy to the Deployments, Jobs, CronJobs and other workloads in a manifest. The application then finds the
+    /// log's socket in SYNOD_SOCKET. The pod's ServiceAccount needs a grant in spec.access of the PaxosCluster.
+    ///
+    /// On Kubernetes 1.36 the label synod.dev/log on a pod is enough, and this command is needed only for several logs.
+    /// Running it on its own output replaces the proxies. Comments and the order of fields are not preserved.
+    Inject(inject::Inject),
+    /// Collect a support bundle, without secrets and log entries
+    Report(Report),
+    /// Restart, replace, back up, restore, switch over and recover
+    #[command(subcommand)]
+    Admin(Box<AdminCommand>),
+}
+
+#[derive(Debug, Subcommand)]
+enum AdminCommand {
+    /// List the members as their leader sees them
+    Members(ClusterArgs),
+    /// List all configurations and leaderships so far
+    ClusterHistory(ClusterArgs),
+    /// List what each grant holds in the log, or release it
+    Grants(Grants),
     /// Transfer leadership to another member
     TransferLeader(change::Transfer),
     /// Restart the pods one at a time, the leader last
@@ -150,18 +174,6 @@ enum Command {
     /// It replaces the restored pods, certificates and other objects, keeps the volumes, and gives the log a new id. It
     /// changes nothing in a cluster that is not such a copy.
     Fork(Cluster),
-    /// Print a PaxosCluster that runs a Deployment's pods, each with a member of a log
-    Convert(convert::Convert),
-    /// Print a manifest whose pods can use a log, through a proxy
-    ///
-    /// It adds the proxy to the Deployments, Jobs, CronJobs and other workloads in a manifest. The application then finds the
-    /// log's socket in SYNOD_SOCKET. The pod's ServiceAccount needs a grant in spec.access of the PaxosCluster.
-    ///
-    /// On Kubernetes 1.36 the label synod.dev/log on a pod is enough, and this command is needed only for several logs.
-    /// Running it on its own output replaces the proxies. Comments and the order of fields are not preserved.
-    Inject(inject::Inject),
-    /// Collect a support bundle, without secrets and log entries
-    Report(Report),
 }
 
 #[derive(Clone, Debug, Args)]
@@ -181,44 +193,6 @@ struct ClusterArgs {
     /// The output format
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
-}
-
-#[derive(Debug, Args)]
-struct Append {
-    #[command(flatten)]
-    args: ClusterArgs,
-
-    /// The entries, appended as one batch; prints the index of each
-    #[arg(required = true)]
-    entries: Vec<String>,
-}
-
-#[derive(Debug, Args)]
-struct Tail {
-    #[command(flatten)]
-    args: ClusterArgs,
-
-    /// The number of last entries to print
-    #[arg(short = 'c', long, default_value_t = 10)]
-    count: u64,
-
-    /// Start at this index instead; the first is 1
-    #[arg(long)]
-    from: Option<u64>,
-
-    /// Keep printing new entries until Ctrl-C
-    #[arg(short, long)]
-    follow: bool,
-}
-
-#[derive(Debug, Args)]
-struct Consumers {
-    #[command(flatten)]
-    args: ClusterArgs,
-
-    /// Remove this consumer, so that the log may be trimmed past it
-    #[arg(long, value_name = "CONSUMER")]
-    remove: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -326,53 +300,51 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
     match &arguments.command {
         Command::Status(args) => status(args),
         Command::Why(args) => why::run(args),
-        Command::Members(args) => {
-            let response = args.cluster.query_leader("members")?;
-            Ok(args.output.render(|| tables::members(&response), &response))
-        }
-        Command::ClusterHistory(args) => {
-            let response = args.cluster.query_leader("cluster-history")?;
-            Ok(args.output.render(|| tables::history(&response), &response))
-        }
-        Command::Append(append) => {
-            let mut command = vec!["append", "-o", append.args.format(), "--"];
-            command.extend(append.entries.iter().map(String::as_str));
-            append.args.cluster.exec_streaming(&command)
-        }
-        Command::Tail(tail) => tail.run(),
-        Command::Consumers(consumers) => match &consumers.remove {
-            Some(name) => consumers.args.cluster.exec_streaming(&["consumers", "remove", "--", name]),
-            None => {
-                consumers.args.cluster.exec_streaming(&["consumers", "list", "-o", consumers.args.format()])
-            }
-        },
-        Command::Grants(Grants { args, release }) => match release {
-            Some(name) => {
-                args.cluster.exec_streaming(&["grants", "release", "-o", args.format(), "--", name])
-            }
-            None => args.cluster.exec_streaming(&["grants", "list", "-o", args.format()]),
-        },
+        Command::Append(append) => append.run(),
+        Command::Read(read) => read.run(),
+        Command::Stream(command) => command.run("stream"),
+        Command::Consumer(command) => command.run("consumer"),
         Command::Queue(command) => command.run("queue"),
         Command::Schedule(command) => command.run("schedule"),
         Command::Lock(command) => command.run("lock"),
         Command::Table(command) => command.run("table"),
         Command::Ui(ui) => ui.run(),
         Command::Plan(preview) => preview.run(),
-        Command::TransferLeader(transfer) => transfer.run(),
-        Command::Restart(cluster) => change::restart(cluster),
-        Command::Replace(replace) => replace.run(),
-        Command::RotateCertificates(cluster) => change::rotate_ca(cluster),
-        Command::Backup(backup) => backup.run(),
-        Command::Restore(restore) => restore.run(),
-        Command::Archives(archives) => archives.run(),
-        Command::Switchover(switchover) => switchover.run(),
-        Command::Resume(resume) => resume.run(),
-        Command::Promote(promote) => promote.run(),
-        Command::Recover(recover) => recover.run(),
-        Command::Fork(cluster) => recover::fork::run(cluster),
         Command::Convert(convert) => convert.run(),
         Command::Inject(inject) => inject.run(),
         Command::Report(report) => report::run(&report.cluster, report.to.as_deref()),
+        Command::Admin(command) => administer(command),
+    }
+}
+
+fn administer(command: &AdminCommand) -> Result<String, PluginError> {
+    match command {
+        AdminCommand::Members(args) => {
+            let response = args.cluster.query_leader("admin members")?;
+            Ok(args.output.render(|| tables::members(&response), &response))
+        }
+        AdminCommand::ClusterHistory(args) => {
+            let response = args.cluster.query_leader("admin cluster-history")?;
+            Ok(args.output.render(|| tables::history(&response), &response))
+        }
+        AdminCommand::Grants(Grants { args, release }) => match release {
+            Some(name) => {
+                args.cluster.exec_streaming(&["admin", "grants", "release", "-o", args.format(), "--", name])
+            }
+            None => args.cluster.exec_streaming(&["admin", "grants", "list", "-o", args.format()]),
+        },
+        AdminCommand::TransferLeader(transfer) => transfer.run(),
+        AdminCommand::Restart(cluster) => change::restart(cluster),
+        AdminCommand::Replace(replace) => replace.run(),
+        AdminCommand::RotateCertificates(cluster) => change::rotate_ca(cluster),
+        AdminCommand::Backup(backup) => backup.run(),
+        AdminCommand::Archives(archives) => archives.run(),
+        AdminCommand::Restore(restore) => restore.run(),
+        AdminCommand::Switchover(switchover) => switchover.run(),
+        AdminCommand::Promote(promote) => promote.run(),
+        AdminCommand::Resume(resume) => resume.run(),
+        AdminCommand::Recover(recover) => recover.run(),
+        AdminCommand::Fork(cluster) => recover::fork::run(cluster),
     }
 }
 
@@ -430,21 +402,6 @@ impl ClusterArgs {
     }
 }
 
-impl Tail {
-    fn run(&self) -> Result<String, PluginError> {
-        let (count, from) = (self.count.to_string(), self.from.map(|from| from.to_string()));
-        let mut command = vec!["tail", "-o", self.args.format()];
-        match &from {
-            Some(from) => command.extend(["--from", from]),
-            None => command.extend(["-n", &count]),
-        }
-        if self.follow {
-            command.push("-f");
-        }
-        self.args.cluster.exec_streaming(&command)
-    }
-}
-
 impl Cluster {
     /// The PaxosCluster.
     fn object(&self) -> Result<Value, PluginError> {
@@ -466,11 +423,9 @@ impl Cluster {
 
     /// A command of this plugin for the same cluster, to be copied.
     fn command(&self, command: &str) -> String {
-        let words = [
-            &["kubectl".into(), "synod".into(), command.into(), self.name.clone()][..],
-            &self.kubectl.flags(),
-        ];
-        words.concat().iter().map(|word| shell_quote(word)).collect::<Vec<_>>().join(" ")
+        let arguments = [vec![self.name.clone()], self.kubectl.flags()].concat();
+        let quoted = Vec::from_iter(arguments.iter().map(|word| shell_quote(word)));
+        format!("kubectl synod {command} {}", quoted.join(" "))
     }
 
     /// Sets an annotation of the PaxosCluster, which the operator acts upon.
@@ -492,9 +447,9 @@ impl Cluster {
         Ok(items.filter_map(|p| p["metadata"]["name"].as_str().map(str::to_owned)).collect())
     }
 
-    /// Runs a sidecar command in one pod.
+    /// Runs a sidecar command, whose words are separated by spaces, in one pod.
     fn query(&self, pod: &str, command: &str) -> Result<Value, PluginError> {
-        let sidecar = ["synod", command, "-o", "json"];
+        let sidecar = Vec::from_iter(["synod"].into_iter().chain(command.split(' ')).chain(["-o", "json"]));
         let text = self.kubectl.exec(pod, CONTAINER, &sidecar)?;
         Ok(serde_json::from_str(&text)?)
     }
@@ -606,7 +561,8 @@ mod tests {
     fn every_command_can_be_parsed_and_explains_itself() {
         let command = command();
         command.clone().debug_assert();
-        for sub in command.get_subcommands() {
+        let admin = command.find_subcommand("admin").unwrap();
+        for sub in command.get_subcommands().chain(admin.get_subcommands()) {
             assert!(sub.get_about().is_some(), "{}", sub.get_name());
             for argument in sub.get_arguments() {
                 assert!(argument.get_help().is_some(), "{} {}", sub.get_name(), argument.get_id());

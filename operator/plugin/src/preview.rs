@@ -247,12 +247,12 @@ impl Effects {
             let mut retention = next.spec.retention.clone().unwrap_or_default();
             retention.max_bytes = desired.settings.retention.bytes.map(|bytes| bytes.to_string());
             match run(
-                &["retention", "plan", "-", "-o", "json", "--timeout", "25s"],
+                &["admin", "retention", "plan", "-", "-o", "json", "--timeout", "25s"],
                 &json!(retention).to_string(),
             ) {
                 Ok(text) => self.add_expiring_entries(&serde_json::from_str(&text)?),
                 Err(error) => self.notes.push(format!(
-                    "the entries that expire were not counted ({error}): run `synod retention plan` in a pod"
+                    "the entries that expire were not counted ({error}): run `synod admin retention plan` in a pod"
                 )),
             }
         }

@@ -1,4 +1,4 @@
-//! `kubectl synod recover`: writes a PaxosRecovery, first to get its report, then to approve it, and prints its progress.
+//! `kubectl synod admin recover`: writes a PaxosRecovery, first to get its report, then to approve it, and prints its progress.
 
 pub(super) mod fork;
 mod text;
@@ -91,7 +91,7 @@ impl Recover {
             (None, None) => rejection_error(format!(
                 "there is no report after {} s: {NO_REPORT_HINT}. To keep waiting: {}",
                 WATCH_TIMEOUT.as_secs(),
-                cluster.command("recover")
+                cluster.command("admin recover")
             )),
             (None, _) => rejection_error(format!("there is no report yet: {message}")),
             (_, Some("Rejected" | "Aborted")) => rejection_error(message.to_owned()),
@@ -138,7 +138,7 @@ impl Recover {
             }
             Ok(is_over.then_some(status))
         })?;
-        let again = cluster.command("recover");
+        let again = cluster.command("admin recover");
         match ended {
             Some(status) if status["phase"] == "Recovered" => {
                 Ok(self.args.output.render(|| text::completion_message(cluster, &status), &status))
@@ -241,7 +241,7 @@ fn approved<'a>(
 ) -> Result<&'a Value, String> {
     let items = all["items"].as_array().into_iter().flatten();
     let ours: Vec<&Value> = items.filter(|r| r["spec"]["clusterRef"]["name"] == *cluster.name).collect();
-    let begin = cluster.command("recover");
+    let begin = cluster.command("admin recover");
     let Some(found) = ours.iter().find(|r| r["status"]["report"]["digest"] == digest) else {
         let waiting = ours.iter().find(|r| r["status"]["phase"] == "Reported");
         return Err(match waiting.and_then(|r| r["status"]["report"]["digest"].as_str()) {
@@ -352,6 +352,6 @@ mod tests {
             assert!(result.contains(why) && result.contains("Nothing is changed"), "{result}");
         }
         let others = approve(&json!({ "items": [recovery("other")] }), "d1", &["a2", "a3"]).unwrap_err();
-        assert!(others.ends_with("kubectl synod recover shop"), "{others}");
+        assert!(others.ends_with("kubectl synod admin recover shop"), "{others}");
     }
 }

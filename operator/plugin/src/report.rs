@@ -43,7 +43,7 @@ pub(super) fn run(cluster: &Cluster, to: Option<&Path>) -> Result<String, Plugin
     bundle.add("why.txt", why::explain(cluster))?;
     let args = super::ClusterArgs { cluster: cluster.clone(), output: Format::Text };
     bundle.add("status.txt", super::status(&args))?;
-    let history = cluster.query_leader("cluster-history").map(to_pretty_json);
+    let history = cluster.query_leader("admin cluster-history").map(to_pretty_json);
     bundle.add("history.json", history)?;
     let kubectl = &cluster.kubectl;
     let selector = format!("{LABEL_CLUSTER}={}", cluster.name);

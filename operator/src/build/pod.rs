@@ -337,7 +337,7 @@ fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
         "startupProbe": probe("/startupz", 1, 1800),
         "readinessProbe": probe("/readyz", 2, 2),
         "livenessProbe": probe("/livez", 10, 6),
-        "lifecycle": { "preStop": { "exec": { "command": ["synod", "prestop"] } } },
+        "lifecycle": { "preStop": { "exec": { "command": ["synod", "admin", "prestop"] } } },
         "securityContext": {
             "allowPrivilegeEscalation": false,
             "readOnlyRootFilesystem": true,

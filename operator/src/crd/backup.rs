@@ -163,7 +163,7 @@ pub struct RestoreFrom {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Until>,
 
-    /// Keeps following the archive with one pod, until `kubectl synod switchover` or `kubectl synod promote --force`
+    /// Keeps following the archive with one pod, until `kubectl synod admin switchover` or `kubectl synod admin promote --force`
     /// promotes it. Setting it to false does not.
     #[serde(default)]
     pub standby: bool,

@@ -125,7 +125,7 @@ impl View<'_> {
             || self.observed.pvcs.get(&ordinal).is_some_and(|pvc| pvc.member.is_some());
         match self.leader {
             Some(_) if is_known => {
-                Some(format!("`kubectl synod replace {} {}`", name.name, name.pod(ordinal)))
+                Some(format!("`kubectl synod admin replace {} {}`", name.name, name.pod(ordinal)))
             }
             None if !is_forming => None,
             _ => Some(format!("`kubectl delete pvc {}`", name.pvc(ordinal))),

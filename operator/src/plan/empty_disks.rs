@@ -36,7 +36,7 @@ impl View<'_> {
     /// How to get the log back without its volumes; `None` if it has no backup.
     pub(crate) fn archive_advice(&self) -> Option<String> {
         let (at, name) = (&self.desired.backup.as_ref()?.location, &self.desired.name.name);
-        Some(format!("restore the archive in {at} with `kubectl synod restore {name} --in-place`"))
+        Some(format!("restore the archive in {at} with `kubectl synod admin restore {name} --in-place`"))
     }
 
     /// The ordinals and ids of the members that would vote in a new log, if all of them report an empty disk.

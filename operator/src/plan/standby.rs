@@ -17,9 +17,11 @@ pub(super) fn blocker(
     state: &RestoreState,
 ) -> Blocker {
     let name = &view.desired.name.name;
-    let switchover =
-        format!("kubectl synod switchover {} --to {name}", at.name.rsplit('/').next().unwrap_or_default());
-    let force = format!("`kubectl synod promote {name} --force`");
+    let switchover = format!(
+        "kubectl synod admin switchover {} --to {name}",
+        at.name.rsplit('/').next().unwrap_or_default()
+    );
+    let force = format!("`kubectl synod admin promote {name} --force`");
     let stale = |why: String| Blocker::new(BlockerKind::StandbyStale, why);
     let is_lagging = state.lag_seconds > MAX_LAG_SECONDS;
     inject!(LaggingStandbyReady, is_lagging = false);

@@ -108,7 +108,7 @@ pub(super) fn backup_condition(view: &View<'_>, status: &PaxosClusterStatus) -> 
             Some(previous) => condition_value(true, Reason::AsDesired, previous.message.clone()),
             None if desired.replicas == 0 => {
                 let why = "hibernated: status.backup lacks what the members uploaded as they stopped, which \
-                           `kubectl synod archives` shows";
+                           `kubectl synod admin archives` shows";
                 condition_value(None, Reason::BackupPending, why)
             }
             None => condition_value(None, Reason::BackupPending, "no leader reports on the backup"),

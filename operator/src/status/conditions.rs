@@ -518,7 +518,7 @@ fn describe_down_voter(view: &View<'_>, member: MemberId) -> String {
     let pod = view.desired.name.pod(*ordinal);
     match view.stranded_since(*ordinal, Some(member)) {
         Some(_) if view.desired.spec.storage.replace_lost.policy == ReplacePolicy::Manual => format!(
-            "{pod} (the node of its volume is gone: `kubectl synod replace {} {pod}` has the member replaced)",
+            "{pod} (the node of its volume is gone: `kubectl synod admin replace {} {pod}` has the member replaced)",
             view.desired.name.name
         ),
         Some(since) => format!(
@@ -527,7 +527,7 @@ fn describe_down_voter(view: &View<'_>, member: MemberId) -> String {
         ),
         None => match view.observed.reports.get(ordinal) {
             Some(report) if matches!(report.state, MemberState::Halted(_)) => format!(
-                "{pod} ({}; it is not replaced automatically: `kubectl synod replace {} {pod}`)",
+                "{pod} ({}; it is not replaced automatically: `kubectl synod admin replace {} {pod}`)",
                 report.reason, view.desired.name.name
             ),
             _ => match view.cause(*ordinal) {

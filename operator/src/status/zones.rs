@@ -63,7 +63,7 @@ fn swap_advice(view: &View<'_>, crowd: &[MemberId]) -> Option<String> {
     let pod = name.pod(crowd.iter().filter_map(ordinal).max()?);
     (fewest + 1 < crowd.len()).then(|| {
         format!(
-            "run `kubectl synod replace {} {pod}`, and a learner in another zone gets its vote",
+            "run `kubectl synod admin replace {} {pod}`, and a learner in another zone gets its vote",
             name.name
         )
     })

@@ -25,7 +25,7 @@ pub struct BackupPolicy {
     pub when_behind: WhenBehind,
 }
 
-/// The takeover that `kubectl synod promote --force` has recorded on its source.
+/// The takeover that `kubectl synod admin promote --force` has recorded on its source.
 pub(super) fn resolve_takeover(cluster: &PaxosCluster) -> Option<ForcedTakeover> {
     ForcedTakeover::parse(cluster.metadata.annotations.as_ref()?.get(ANNOTATION_SUCCESSOR)?)
 }

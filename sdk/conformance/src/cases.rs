@@ -59,7 +59,7 @@ pub(crate) enum Step {
     },
     /// Options of `synod admin settings`.
     Settings(Map<String, Value>),
-    /// The file of `synod retention set`.
+    /// The file of `synod admin retention set`.
     Retention(Value),
     Access(AccessChange),
     /// For what only time changes, such as an expiry.

@@ -173,7 +173,7 @@ impl Cluster {
     fn change_demotion(&self, action: &str) -> anyhow::Result<()> {
         let dir = format!("--data-dir={}/dev-{OWN_MEMBER}", self.dev.directory().display());
         let successor = "--successor=00000000-0000-0000-0000-000000000001";
-        self.run(&["demotion", action, successor, &dir], Path::new("")).map(drop)
+        self.run(&["admin", "demotion", action, successor, &dir], Path::new("")).map(drop)
     }
 
     /// Changes settings by an entry in the log.
@@ -199,7 +199,7 @@ impl Cluster {
             ["retention.json", "dev-0"].map(|name| self.dev.directory().join(name).display().to_string());
         std::fs::write(&file, retention.to_string())?;
         self.run(
-            &["retention", "set", &file, "--yes", "--allow-immediate", "--data-dir", &dir],
+            &["admin", "retention", "set", &file, "--yes", "--allow-immediate", "--data-dir", &dir],
             Path::new(""),
         )
         .map(drop)

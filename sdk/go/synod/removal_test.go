@@ -76,7 +76,7 @@ func TestProjectionThatIsOutOfDateFailsOrIsRebuilt(t *testing.T) {
 	assertPrints(t, "[reset 1]", project(synod.Projection{Reset: reset}))
 	orPanic(client.Stream("order:1").Delete(ctx))
 	dataDir := filepath.Join(filepath.Dir(cluster.Sockets[0]), "dev-0")
-	orPanic(exec.CommandContext(ctx, cmp.Or(os.Getenv("SYNOD"), "synod"), "purge", "--data-dir", dataDir).Output())
+	orPanic(exec.CommandContext(ctx, cmp.Or(os.Getenv("SYNOD"), "synod"), "admin", "purge", "--data-dir", dataDir).Output())
 	assertPrints(t, "out of date", project(synod.Projection{RedactionMarkers: true}))
 	assertPrints(t, "[reset]", project(synod.Projection{Reset: reset}))
 }

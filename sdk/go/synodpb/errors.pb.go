@@ -91,7 +91,7 @@ const (
 	// The log accepts no writes, because another one takes over from it: retry during a switchover, and write to the new log after it.
 	Reason_REASON_DEMOTED Reason = 80
 	// The grant has exceeded its rate of requests or bytes at this member, or there is no room for another `SESSION`: retry
-	// after `retry_after`, close sessions, or raise the quota. `synod grants list` shows the usage.
+	// after `retry_after`, close sessions, or raise the quota. `synod admin grants list` shows the usage.
 	Reason_REASON_QUOTA_EXCEEDED Reason = 82
 	// Another log has taken over, so a subscriber or worker would wait in vain: connect to the log that the message names.
 	// After a switchover, positions stay valid there.

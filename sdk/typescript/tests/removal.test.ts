@@ -60,7 +60,7 @@ test("a projection that is out of date fails or is rebuilt", async () => {
   await assert.rejects(project({}), { reason: "COMPACTED" });
   assert.deepEqual(await project({ reset }), ["reset", 1]);
   await log.stream("order:1").delete();
-  await run(process.env["SYNOD"] ?? "synod", ["purge", "--data-dir", join(cluster.directory, "dev-0")]);
+  await run(process.env["SYNOD"] ?? "synod", ["admin", "purge", "--data-dir", join(cluster.directory, "dev-0")]);
   await assert.rejects(project({ redactionMarkers: true }), { reason: "COMPACTED" });
   assert.deepEqual(await project({ reset }), ["reset"]);
 });

@@ -46,7 +46,12 @@ impl Statuses {
             _ if copy.is_standby => "standby",
             _ => "archive",
         };
-        self.add_unknown(kind, name, copy.clean_through, "you to delete it, and run `synod erasure forget`");
+        self.add_unknown(
+            kind,
+            name,
+            copy.clean_through,
+            "you to delete it, and run `synod admin erasure forget`",
+        );
     }
 }
 
@@ -60,8 +65,9 @@ pub(crate) fn copies(state: &SystemState, purge_waits_for: &str) -> Vec<CopyStat
         statuses.add("member", &id.to_string(), cleared, purge_waits_for, purge_due);
     }
     for (id, name) in state.leftover_volumes() {
-        let advice =
-            format!("you to destroy the volume of the former member {name}, and run `synod erasure forget`");
+        let advice = format!(
+            "you to destroy the volume of the former member {name}, and run `synod admin erasure forget`"
+        );
         statuses.add_unknown("volume", &id.to_string(), Index(0), &advice);
     }
     if state.archive().is_some() {
@@ -101,7 +107,7 @@ fn add_directory(statuses: &mut Statuses, state: &SystemState, purge_due: Durati
         if name == KnownCopy::CLONED_VOLUMES {
             statuses.add_unreachable(name, copy);
         } else if copy.is_standby {
-            let delay = "it to follow the purge; if it is destroyed, run `synod erasure forget`";
+            let delay = "it to follow the purge; if it is destroyed, run `synod admin erasure forget`";
             statuses.add("standby", name, copy.clean_through, delay, Some(purge_due));
         } else {
             let delay = "its expiry if it is a former log's; any other log needs an erasure of its own";

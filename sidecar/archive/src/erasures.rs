@@ -170,7 +170,7 @@ impl ErasureSearch<'_> {
         undone.retain(|deletion| tags.binary_search(&deletion.stream).is_err());
         if !undone.is_empty() {
             warnings.push(format!(
-                "this restore undoes {} deletions of streams: repeat those that were intended. `synod restore -o json` to the \
+                "this restore undoes {} deletions of streams: repeat those that were intended. `synod admin restore -o json` to the \
                  same target lists them",
                 undone.len()
             ));

@@ -126,7 +126,8 @@ impl std::str::FromStr for BranchId {
 
     fn from_str(text: &str) -> Result<BranchId, &'static str> {
         let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
-        id.map(BranchId).ok_or("a branch id has 16 hexadecimal digits, as `synod backup list` shows them")
+        id.map(BranchId)
+            .ok_or("a branch id has 16 hexadecimal digits, as `synod admin backup list` shows them")
     }
 }
 

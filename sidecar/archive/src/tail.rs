@@ -24,7 +24,8 @@ pub struct Tail {
 /// # Errors
 /// If the store fails, or an object that the replay needs is missing or damaged.
 pub async fn read_tail(archive: &Archive) -> Result<Tail> {
-    let gap = || Error::Gap("the archive lacks a part of the log: run `synod backup verify`".to_owned());
+    let gap =
+        || Error::Gap("the archive lacks a part of the log: run `synod admin backup verify`".to_owned());
     let listing = Listing::load(archive).await?;
     let catalog = listing.select(archive)?;
     let summary = listing.summary(archive.cluster(), Some(catalog));

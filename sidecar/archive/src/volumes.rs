@@ -32,7 +32,7 @@ impl Archive {
         Err(Error::local(format!(
             "nothing expires in the archive, because member {copied} has run on two volumes: it was cloned or moved, or its \
              PaxosCluster was created again. The other log may need what this one would delete. If it will never run again, use \
-             `synod backup claim` or `kubectl synod backup NAME --claim` on the log that stays"
+             `synod admin backup claim` or `kubectl synod admin backup NAME --claim` on the log that stays"
         )))
     }
 

@@ -58,7 +58,7 @@ pub(super) struct AppendOptions {
     /// The queue of the jobs that --cancel names.
     #[arg(long, value_name = "NAME", requires = "cancel")]
     queue: Option<String>,
-    /// Append only while this lock has this fencing token. Under `synod lock NAME`, give NAME=$SYNOD_LOCK_TOKEN.
+    /// Append only while this lock has this fencing token. Under `synod lock run NAME`, give NAME=$SYNOD_LOCK_TOKEN.
     #[arg(long, value_name = "NAME=TOKEN", value_parser = parse_lock)]
     lock: Option<LockToken>,
     /// An idempotency key, 1 to 64 bytes: a retry with the same key appends nothing, and prints the same index

@@ -1,9 +1,9 @@
-//! `consumers`: durable named positions, for people and scripts.
+//! `consumer`: durable named positions, for people and scripts.
 
 use super::connect::{Member, print_json};
 use super::failure::{OutputFailed, print_line};
 use super::status::{print, table};
-use super::{Format, units};
+use super::{Format, subscribe, units};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use comfy_table::presets;
@@ -12,10 +12,15 @@ use std::time::Duration;
 use synod_client::{Consistency, Consumers, RegisterOptions};
 
 /// Durable named positions in the log. The log is never trimmed past the slowest one, so a reader that goes by
-/// its position finds every entry after it, however long it was away. Remove a consumer that is no longer used,
+/// its position finds every entry after it, however long it was away. Delete a consumer that is no longer used,
 /// or the log grows for ever.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
+    /// Process a consumer's entries as they arrive.
+    ///
+    /// Prints the entries that the consumer has not processed, then new ones; or passes them to a command, and advances the
+    /// consumer when it succeeds.
+    Subscribe(Box<subscribe::Options>),
     /// List the consumers: the position and the lag of each.
     List(List),
     /// Register a consumer where the log begins, or at an index; prints its position.
@@ -24,8 +29,8 @@ pub(super) enum Command {
     Advance(Advance),
     /// Move a consumer to any position in the log, also back; prints its position.
     Seek(Seek),
-    /// Remove a consumer: the log may be trimmed past it.
-    Remove(Remove),
+    /// Delete a consumer: the log may be trimmed past it.
+    Delete(Target),
 }
 
 #[derive(Clone, Debug, Args)]
@@ -54,7 +59,7 @@ pub(super) struct Register {
     /// where the log begins, and a registered one stays where it is.
     #[arg(long, value_name = "INDEX")]
     index: Option<u64>,
-    /// Remove it automatically when it has been inactive for this long, 10s or more; 0: never.
+    /// Delete it automatically when it has been inactive for this long, 10s or more; 0: never.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_duration)]
     expiry: Option<Duration>,
 }
@@ -84,7 +89,7 @@ pub(super) struct Seek {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct Remove {
+pub(super) struct Target {
     #[command(flatten)]
     common: CommonOptions,
     /// The consumer's name.
@@ -133,6 +138,7 @@ impl CommonOptions {
 
 pub(super) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
+        Command::Subscribe(options) => subscribe::run(*options).await,
         Command::List(List { common }) => list(&common).await,
         Command::Register(Register { common, name, index, expiry }) => {
             let options = RegisterOptions { index, expiry };
@@ -147,7 +153,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
             let position = common.consumers()?.seek(&name, index).await;
             common.print_result(&name, position.map_err(|error| common.member.explain(error))?)
         }
-        Command::Remove(Remove { common, name }) => {
+        Command::Delete(Target { common, name }) => {
             common.consumers()?.delete(&name).await.map_err(|error| common.member.explain(error))
         }
     }

@@ -134,7 +134,7 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     anyhow::ensure!(
         action != DemotionAction::Force || changed.demotion.is_some(),
         "the log still accepts writes, because it was resumed after {successor} took over: to stop it, run \
-         `synod demotion prepare --successor {successor}` first"
+         `synod admin demotion prepare --successor {successor}` first"
     );
     options.print(&report(changed.demotion.as_ref(), changed.last_index))
 }
@@ -162,7 +162,7 @@ async fn resume(named: Option<ClusterId>, options: &Options) -> anyhow::Result<(
     }
     if let Some(other) = &changed.demotion {
         anyhow::bail!(
-            "the log is still demoted, for the successor {}: run `synod demotion resume` without --successor",
+            "the log is still demoted, for the successor {}: run `synod admin demotion resume` without --successor",
             to_json(other)["successor"]
         );
     }

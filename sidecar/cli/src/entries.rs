@@ -1,11 +1,11 @@
-//! `tail` and `read`, and how entries are printed.
+//! `read`, and how entries are printed.
 
 use super::connect::Member;
 use super::escape::{escape_bytes, escape_output};
 use super::failure::BeyondTail;
 use super::filter::Filter;
 use super::{Format, units};
-use anyhow::bail;
+use anyhow::ensure;
 use clap::{Args, ValueEnum};
 use futures::future::ready;
 use futures::stream::BoxStream;
@@ -31,75 +31,102 @@ enum Freshness {
     StaleBounded,
 }
 
-/// How removed entries are treated.
-#[derive(Clone, Copy, Debug, Args)]
-struct Mode {
-    /// Print the entries that remain, instead of failing where some were removed or lost.
-    #[arg(long)]
-    retained_only: bool,
-    /// Print the entries as they were appended, also those of deleted streams; fail if any was removed from the disk. A remote
-    /// client needs the permission raw.
-    #[arg(long, conflicts_with = "retained_only")]
-    show_deleted: bool,
+/// The API's `ReadMode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Mode {
+    /// What has happened: entries and tombstones.
+    Events,
+    /// What the streams are now, as a load returns them: without tombstones and expired entries.
+    State,
+    /// Events and redaction markers, to keep a copy up to date. Only for following the log.
+    Changes,
+    /// The entries as appended, also those of deleted streams. A remote client needs the permission raw.
+    Raw,
 }
 
-impl Mode {
+// How deleted and removed entries are treated.
+#[derive(Clone, Copy, Debug, Args)]
+pub(super) struct View {
+    /// What to return.
+    #[arg(long, value_enum, default_value_t = Mode::Events)]
+    mode: Mode,
+    /// Accept an incomplete result, instead of failing where entries were removed or lost.
+    #[arg(long)]
+    retained_only: bool,
+}
+
+impl View {
     /// The options of a read of what this member has applied.
     fn read_options(self, query: Option<Query>) -> ClientReadOptions {
-        let Mode { retained_only, show_deleted: raw } = self;
-        let consistency = Consistency::Sequential;
+        let View { mode, retained_only } = self;
         ClientReadOptions {
-            limit: None,
-            reverse: false,
-            consistency,
+            consistency: Consistency::Sequential,
             query,
             retained_only,
-            raw,
-            state: false,
+            raw: mode == Mode::Raw,
+            state: mode == Mode::State,
+            ..ClientReadOptions::default()
         }
+    }
+
+    pub(super) fn subscribe_options(self, query: Option<Query>) -> anyhow::Result<SubscribeOptions> {
+        let View { mode, retained_only } = self;
+        ensure!(
+            mode != Mode::State,
+            "--mode state cannot follow the log or begin at a time: use --mode events"
+        );
+        Ok(SubscribeOptions {
+            query,
+            retained_only,
+            raw: mode == Mode::Raw,
+            notices: mode == Mode::Changes,
+            ..SubscribeOptions::default()
+        })
     }
 }
 
 #[derive(Clone, Debug, Args)]
 struct PrintOptions {
-    /// text: index and entry, with invisible characters escaped; with --stream and no --type, an entry's type
-    /// is between them. json: an object a line.
+    /// text: index, type, streams and payload, separated by tabs, with invisible characters escaped. json: an object a line.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
     /// Print the bytes of each entry as they are and a newline, and nothing else.
     #[arg(long, conflicts_with = "output")]
-    raw: bool,
+    payload_only: bool,
     /// Print the grant that appended each entry after its index; (local) for a member's own socket. JSON always has it.
-    #[arg(long, conflicts_with = "raw")]
+    #[arg(long, conflicts_with = "payload_only")]
     show_grant: bool,
 }
 
 impl PrintOptions {
-    fn format(&self, filter: &Filter) -> EntryFormat {
+    fn format(&self) -> EntryFormat {
         match self.output {
-            _ if self.raw => EntryFormat::Raw,
+            _ if self.payload_only => EntryFormat::Payload,
             Format::Text if self.show_grant => EntryFormat::TextWithGrant,
-            Format::Text if filter.has_whole_streams() => EntryFormat::TextWithType,
             output => EntryFormat::As(output),
         }
     }
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct TailOptions {
+#[command(after_help = "Examples:\n  synod read --stream order:17\n  synod read --last 10 --follow")]
+pub(super) struct ReadOptions {
     #[command(flatten)]
     member: Member,
     #[command(flatten)]
     filter: Filter,
-    /// The number of last entries to print.
-    #[arg(short = 'n', default_value_t = 10, value_name = "N", conflicts_with = "from")]
-    count: u64,
-    /// Begin at this index; the first is 1.
-    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Begin at this index. Default: 1, the first.
+    #[arg(long, value_name = "INDEX", group = "start", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
+    /// Begin with the last N entries.
+    #[arg(short = 'n', long, value_name = "N", group = "start")]
+    last: Option<u64>,
     /// Begin at the first entry of this time or later: an age such as 1h, a date in UTC, or 2026-12-01T09:30:00Z.
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["from", "count"], value_parser = units::parse_time)]
+    #[arg(long, value_name = "TIME", group = "start", value_parser = units::parse_time)]
     since: Option<SystemTime>,
+    /// End at this index. Default: the last one that is acknowledged now.
+    #[arg(long, value_name = "INDEX", conflicts_with = "follow", value_parser = clap::value_parser!(u64).range(1..))]
+    to: Option<u64>,
     /// Continue with new entries.
     #[arg(short, long)]
     follow: bool,
@@ -113,70 +140,92 @@ pub(super) struct TailOptions {
     #[arg(long, default_value = "1s", value_name = "DURATION", value_parser = units::parse_duration)]
     max_staleness: Duration,
     #[command(flatten)]
-    mode: Mode,
+    view: View,
     #[command(flatten)]
     print: PrintOptions,
 }
 
-pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
+type Entries = BoxStream<'static, Result<Entry, RequestError>>;
+
+pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
+    ensure!(options.follow || options.view.mode != Mode::Changes, "--mode changes needs --follow");
     let client = options.member.client()?;
-    let consistency = match options.consistency {
-        Freshness::Linearizable => Consistency::Linearizable,
-        Freshness::Sequential => Consistency::Sequential,
-        Freshness::StaleBounded => Consistency::StaleBounded(options.max_staleness),
+    let tail = client.tail(options.consistency()).await.map_err(|error| options.member.explain(error))?;
+    let end = options.end(tail)?;
+    let entries = match (options.since, options.last) {
+        (Some(since), _) => options.subscribe(&client, Start::Time(since), end)?,
+        (None, Some(count)) => options.last_entries(&client, count, end).await?,
+        // Not the first retained entry: part of a stream must not pass for its whole history.
+        (None, None) => options.entries_from(&client, options.from.unwrap_or(1), end)?,
     };
-    let bounds = client.bounds(consistency).await.map_err(|error| options.member.explain(error))?;
-    let last = bounds.last_index;
-    let form = options.print.format(&options.filter);
-    let read = options.mode.read_options(options.filter.query());
-    let until = if options.follow { Until::Never } else { Until::Index(last) };
-    let require_leader = options.require_leader;
-    let give_up_after = require_leader.then(|| options.member.timeout());
-    let subscribe = |start| {
-        let ClientReadOptions { query, retained_only, raw, .. } = read.clone();
-        client.subscribe_with(
-            start,
-            SubscribeOptions {
-                until,
-                query,
-                retained_only,
-                raw,
-                require_leader,
-                give_up_after,
-                ..SubscribeOptions::default()
-            },
-        )
-    };
-    if let Some(since) = options.since {
-        return print(subscribe(Start::Time(since)).await?, form).await;
+    print(entries, options.print.format()).await
+}
+
+impl ReadOptions {
+    fn consistency(&self) -> Consistency {
+        match self.consistency {
+            Freshness::Linearizable => Consistency::Linearizable,
+            Freshness::Sequential => Consistency::Sequential,
+            Freshness::StaleBounded => Consistency::StaleBounded(self.max_staleness),
+        }
     }
-    if options.follow
-        && options.from.is_none()
-        && options.count > 0
-        && consistency == Consistency::Linearizable
-    {
-        // Unlike a start at an index, this accepts the gaps that rules have left between the last entries.
-        return print(subscribe(Start::Last(options.count)).await?, form).await;
+
+    /// The last index to print, unless the command follows the log. Rejects a range that is not in the log yet.
+    fn end(&self, tail: u64) -> anyhow::Result<u64> {
+        if let (Some(from), Some(to)) = (self.from, self.to) {
+            ensure!(from <= to, "--to {to} is before --from {from}");
+        }
+        match (self.from, self.to) {
+            (_, Some(index)) if index > tail => Err(BeyondTail { index, tail }.into()),
+            // A script that has read everything asks for the index after the tail, and gets nothing.
+            (Some(index), _) if index > tail + 1 && !self.follow => Err(BeyondTail { index, tail }.into()),
+            _ => Ok(self.to.unwrap_or(tail)),
+        }
     }
-    let mut from = match options.from {
-        Some(from) => from,
-        None => start_of_last_matches(&client, &read, options.count, last).await?,
-    };
-    loop {
-        let entries = match options.follow {
-            true => futures::stream::once(subscribe(Start::Index(from))).try_flatten().boxed(),
-            false if from > last => return Ok(()),
-            false => read_range(&client, from, last, read.clone()),
+
+    fn subscribe(&self, client: &Client, start: Start, end: u64) -> anyhow::Result<Entries> {
+        let options = SubscribeOptions {
+            until: if self.follow { Until::Never } else { Until::Index(end) },
+            require_leader: self.require_leader,
+            give_up_after: self.require_leader.then(|| self.member.timeout()),
+            ..self.view.subscribe_options(self.filter.query())?
         };
-        let mut entries = entries.peekable();
-        match Pin::new(&mut entries).peek().await {
-            // The log was trimmed since its bounds were requested.
-            Some(Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. }))
-                if options.from.is_none() && *first > from =>
-            {
-                from = *first;
+        let client = client.clone();
+        Ok(futures::stream::once(async move { client.subscribe_with(start, options).await })
+            .try_flatten()
+            .boxed())
+    }
+
+    fn entries_from(&self, client: &Client, from: u64, end: u64) -> anyhow::Result<Entries> {
+        if self.follow {
+            return self.subscribe(client, Start::Index(from), end);
+        }
+        if from > end {
+            return Ok(futures::stream::empty().boxed());
+        }
+        let options =
+            ClientReadOptions { limit: Some(end + 1 - from), ..self.view.read_options(self.filter.query()) };
+        Ok(client.read(from, options).try_take_while(move |entry| ready(Ok(entry.index <= end))).boxed())
+    }
+
+    async fn last_entries(&self, client: &Client, count: u64, end: u64) -> anyhow::Result<Entries> {
+        if self.follow && count > 0 && self.consistency() == Consistency::Linearizable {
+            // Unlike a start at an index, this accepts the gaps that rules have left between the last entries.
+            return self.subscribe(client, Start::Last(count), end);
+        }
+        let options = self.view.read_options(self.filter.query());
+        let mut from = start_of_last_matches(client, &options, count, end).await?;
+        loop {
+            let mut entries = self.entries_from(client, from, end)?.peekable();
+            match Pin::new(&mut entries).peek().await {
+                // The log was trimmed since the start was found.
+                Some(Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. }))
+                    if *first > from =>
+                {
+                    from = *first
+                }
+                _ => return Ok(entries.boxed()),
             }
-            _ => return print(entries, form).await,
         }
     }
 }
@@ -204,68 +253,12 @@ async fn start_of_last_matches(
     }
 }
 
-/// Reads the matches from `from` to `to`, which this member has applied.
-fn read_range(
-    client: &Client,
-    from: u64,
-    to: u64,
-    options: ClientReadOptions,
-) -> BoxStream<'static, Result<Entry, RequestError>> {
-    let options = ClientReadOptions { limit: Some(to + 1 - from), ..options };
-    client.read(from, options).try_take_while(move |entry| ready(Ok(entry.index <= to))).boxed()
-}
-
-#[derive(Clone, Debug, Args)]
-pub(super) struct ReadOptions {
-    #[command(flatten)]
-    member: Member,
-    #[command(flatten)]
-    filter: Filter,
-    /// The first index to print; the log's first is 1, which is the default with a filter.
-    #[arg(
-        value_name = "FROM",
-        required_unless_present_any = ["streams", "categories", "tags", "types"],
-        value_parser = clap::value_parser!(u64).range(1..)
-    )]
-    from: Option<u64>,
-    /// The last index to print. Without it: the last one that is acknowledged now.
-    #[arg(value_name = "TO")]
-    to: Option<u64>,
-    /// With a filter: print the present state of its streams, as a load returns it, without tombstones and expired entries.
-    #[arg(long, conflicts_with = "show_deleted")]
-    state: bool,
-    #[command(flatten)]
-    mode: Mode,
-    #[command(flatten)]
-    print: PrintOptions,
-}
-
-/// Prints entries by their indexes, and rejects those that are not in the log yet.
-pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
-    let client = options.member.client()?;
-    let last = client.tail(Consistency::Linearizable).await.map_err(|error| options.member.explain(error))?;
-    // Not the first retained entry: part of a stream must not pass for its whole history.
-    let from = options.from.unwrap_or(1);
-    let to = options.to.unwrap_or(last.max(options.from.unwrap_or(0)));
-    if to > last {
-        return Err(BeyondTail { index: to, tail: last }.into());
-    }
-    if options.to.is_some() && to < from {
-        bail!("TO ({to}) is before FROM ({from})");
-    }
-    let form = options.print.format(&options.filter);
-    let read =
-        ClientReadOptions { state: options.state, ..options.mode.read_options(options.filter.query()) };
-    print(read_range(&client, from, to, read), form).await
-}
-
 /// How entries are printed.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum EntryFormat {
-    Raw,
+    Payload,
     As(Format),
     TextWithGrant,
-    TextWithType,
 }
 
 async fn print(
@@ -282,7 +275,7 @@ async fn print(
 
 pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat) -> std::io::Result<()> {
     match form {
-        EntryFormat::Raw => {
+        EntryFormat::Payload => {
             out.write_all(&entry.payload)?;
             out.write_all(b"\n")
         }
@@ -290,12 +283,6 @@ pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat
         EntryFormat::As(Format::Json) => {
             writeln!(out, "{}", escape_output(serde_json::to_string(&entry_json(entry))?))
         }
-        EntryFormat::TextWithType => match &entry.event_type {
-            Some(name) => {
-                writeln!(out, "{}\t{}\t{}", entry.index, escape_bytes(name.as_bytes()), entry_text(entry))
-            }
-            None => write_entry(out, entry, EntryFormat::As(Format::Text)),
-        },
         EntryFormat::TextWithGrant => {
             let grant = entry.grant.as_deref().unwrap_or("(local)");
             writeln!(out, "{}\t{grant}\t{}", entry.index, entry_text(entry))
@@ -303,15 +290,19 @@ pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat
     }
 }
 
-/// The payload, or why there is none. A tab sets the latter apart, since one in a payload is escaped.
+/// The columns after the index. There are always three, so that `cut` finds the payload.
 fn entry_text(entry: &Entry) -> String {
+    let column = |text: &str| if text.is_empty() { "-".to_owned() } else { escape_bytes(text.as_bytes()) };
+    let event_type = column(entry.event_type.as_deref().unwrap_or_default());
+    let streams = column(&entry.tags.join(","));
+    format!("{event_type}\t{streams}\t{}", payload_text(entry))
+}
+
+/// The payload, or why there is none. A tab sets the latter apart, since one in a payload is escaped.
+fn payload_text(entry: &Entry) -> String {
     match entry.tombstone {
-        Some(kind) => {
-            format!("\t(tombstone: {} {})", kind.as_str(), escape_bytes(entry.tags.concat().as_bytes()))
-        }
-        None if entry.redaction_marker => {
-            format!("\t(redaction marker: {})", escape_bytes(entry.tags.concat().as_bytes()))
-        }
+        Some(kind) => format!("\t(tombstone: {})", kind.as_str()),
+        None if entry.redaction_marker => "\t(redaction marker)".to_owned(),
         None if entry.redacted => "\t(redacted)".to_owned(),
         None => escape_bytes(&entry.payload),
     }

@@ -37,7 +37,7 @@ pub(super) struct SocketDiagnosis(pub(super) String);
 
 /// The command itself rejects an index that the log does not have yet.
 #[derive(Debug, thiserror::Error)]
-#[error("the log ends at {tail}: there is no entry {index} yet; `synod tail -f` waits for new ones")]
+#[error("the log ends at {tail}: there is no entry {index} yet; `synod read -f` waits for new ones")]
 pub(super) struct BeyondTail {
     pub(super) index: u64,
     pub(super) tail: u64,

@@ -35,10 +35,8 @@ fn parse_tag(tag: &str) -> Result<String, String> {
 }
 
 impl Filter {
-    /// Whether it selects streams with entries of any type.
-    pub(super) fn has_whole_streams(&self) -> bool {
-        !self.streams.is_empty() && self.types.is_empty()
-    }
+    /// The ids of its options.
+    pub(super) const OPTIONS: [&str; 4] = ["streams", "categories", "tags", "types"];
 
     /// Returns `None` if no option is given.
     pub(super) fn query(&self) -> Option<Query> {

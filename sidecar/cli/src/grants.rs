@@ -49,9 +49,9 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
                 options.send(request, async |request| admin.release_grant(request).await).await?.released;
             match (options.output, released) {
                 (Format::Json, released) => print_json(&json!({"released": released.as_ref().map(to_json)})),
-                (Format::Text, None) => {
-                    print_line("No grant with this name holds anything: `synod grants list` shows them.")
-                }
+                (Format::Text, None) => print_line(
+                    "No grant with this name holds anything: `synod admin grants list` shows them.",
+                ),
                 (Format::Text, Some(grant)) => print_line("Released:").and_then(|()| print_table(&[grant])),
             }
         }

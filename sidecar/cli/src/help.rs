@@ -1,42 +1,49 @@
-//! The layout of `--help`: commands are grouped by task, and a command's own options come first.
+//! The layout of `--help`: the first page fits one screen, the administrator's commands are grouped by task,
+//! and a command's own options come first.
 
 use clap::Command;
 
 /// The heading of the options that select a member.
 pub(super) const CONNECTION: &str = "Connection";
 
-/// Every visible command, under its heading.
-const GROUPS: [(&str, &[&str]); 7] = [
-    ("Run a log", &["dev", "run", "proxy"]),
-    ("Write and read", &["append", "tail", "read", "subscribe", "stream", "types", "export"]),
-    ("Manage application state", &["consumers", "queue", "schedule", "lock", "table", "checkpoint"]),
-    ("Monitor", &["status", "members", "cluster-history", "role", "ui"]),
+/// The first page of the help.
+const ROOT_TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n{subcommands}\n\n\
+                             `synod COMMAND --help` describes a command. --version prints the version.";
+
+/// Every visible command of `admin`, under its heading.
+const GROUPS: [(&str, &[&str]); 6] = [
+    ("Monitor", &["members", "cluster-history", "role"]),
+    ("Manage the data", &["retention", "tiering", "purge", "erasure", "grants", "export"]),
+    ("Back up and fail over", &["backup", "restore", "demotion"]),
+    ("Repair", &["inspect", "fsck", "recover", "abandon-file", "accept-loss", "reset-clock"]),
     (
-        "Administer",
+        "Run a cluster without the operator",
         &[
-            "admin",
-            "retention",
-            "tiering",
-            "purge",
-            "erasure",
-            "grants",
-            "wait",
-            "probe",
+            "initialize",
+            "join",
+            "add-learner",
+            "add-voter",
+            "remove",
+            "renew",
+            "transfer-leader",
+            "settings",
             "prestop",
-            "completion",
         ],
     ),
-    ("Back up and recover", &["backup", "restore", "demotion", "recover"]),
-    ("Read a stopped member's disk", &["inspect", "fsck"]),
+    ("Set up a shell", &["completion"]),
 ];
 
 /// Applies the layout to the root command.
 pub(super) fn with_layout(root: Command) -> Command {
+    with_output_last(root.help_template(ROOT_TEMPLATE).mut_subcommand("admin", with_groups))
+}
+
+fn with_groups(admin: Command) -> Command {
     // clap has no headings for subcommands, so it renders each group as the list of a command of its own.
-    let style = *root.get_styles().get_header();
+    let style = *admin.get_styles().get_header();
     let groups = GROUPS.map(|(heading, names)| {
         let commands = names.iter().map(|name| {
-            let about = root.find_subcommand(name).and_then(Command::get_about);
+            let about = admin.find_subcommand(name).and_then(Command::get_about);
             Command::new(*name).about(about.cloned().unwrap_or_default())
         });
         let group = Command::new(heading).subcommands(commands).disable_help_subcommand(true);
@@ -47,7 +54,7 @@ pub(super) fn with_layout(root: Command) -> Command {
         "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{}{style}Options:{style:#}\n{{options}}",
         groups.concat()
     );
-    with_output_last(root.help_template(template))
+    admin.help_template(template)
 }
 
 /// Moves `--output`, which most commands have, after the other options.
@@ -70,16 +77,27 @@ mod tests {
     }
 
     #[test]
-    fn help_lists_every_command_in_one_group() {
-        let mut root = crate::command();
-        root.clone().debug_assert();
-        let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
+    fn every_quoted_command_exists() {
+        crate::quoted_commands::assert_all_exist(crate::command());
+    }
+
+    #[test]
+    fn help_fits_one_screen() {
+        crate::command().debug_assert();
+        let help = crate::command().render_long_help().to_string();
+        assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() <= 80), "{help}");
+    }
+
+    #[test]
+    fn help_lists_every_admin_command_in_one_group() {
+        let mut admin = crate::command().find_subcommand("admin").unwrap().clone();
+        let visible = admin.get_subcommands().filter(|command| !command.is_hide_set());
         let mut commands: Vec<String> = visible.map(|command| command.get_name().to_owned()).collect();
         let mut grouped = GROUPS.map(|(_, names)| names).concat();
         commands.sort();
         grouped.sort_unstable();
         assert_eq!(commands, grouped);
-        let help = root.render_long_help().to_string();
+        let help = admin.render_long_help().to_string();
         for (heading, names) in GROUPS {
             assert!(help.contains(&format!("\n\n{heading}:\n  {} ", names[0])), "{help}");
         }
@@ -107,8 +125,8 @@ mod tests {
     fn only_generic_verbs_name_several_commands() {
         // Each does the same to the thing that its parent command names.
         const GENERIC: [&str; 12] = [
-            "backup", "delete", "get", "list", "pause", "put", "remove", "restore", "resume", "save", "show",
-            "status",
+            "backup", "delete", "get", "list", "pause", "put", "restore", "resume", "run", "save", "status",
+            "watch",
         ];
         let mut seen = BTreeSet::new();
         for command in tree(&crate::command()) {

@@ -25,6 +25,9 @@ mod offline;
 mod proxy;
 mod purge;
 mod queue;
+#[cfg(test)]
+#[path = "../../../tests/repository/quoted_commands.rs"]
+mod quoted_commands;
 mod recover;
 mod retention;
 mod role;
@@ -50,10 +53,7 @@ use std::time::Duration;
 /// How long a member that has stopped may take to close its disk.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A replicated log beside your application.
-///
-/// Each replica runs `synod run`; applications connect to its Unix socket. On Kubernetes the operator
-/// starts it in every pod of a PaxosCluster. To try it on this machine: `synod dev`.
+/// A replicated log beside your application. To try it, run `synod dev`.
 #[derive(Debug, Parser)]
 #[command(name = "synod", version, max_term_width = 80)]
 struct Cli {
@@ -63,112 +63,54 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run one member, until SIGTERM.
-    Run(Box<run::Options>),
     /// Run a whole cluster on this machine, until Ctrl-C.
     Dev(Box<dev::Options>),
-    /// Serve the socket of a remote log in this pod or on this machine, until SIGTERM.
-    Proxy(proxy::Options),
-    /// Append entries: the arguments, or each line of standard input, also an empty one.
-    Append(append::AppendOptions),
-    /// Print the log's last entries, then live with -f.
-    Tail(entries::TailOptions),
-    /// Print entries by their indexes, or those of a stream.
-    Read(entries::ReadOptions),
-    /// Process a consumer's entries as they arrive.
+    /// Append entries to the log.
     ///
-    /// Prints the entries that the consumer has not processed, then new ones; or passes them to a command, and advances the
-    /// consumer when it succeeds.
-    Subscribe(subscribe::Options),
+    /// The entries are the arguments, or else the lines of standard input, also empty ones.
+    Append(append::AppendOptions),
+    /// Print entries: all, a range or the last ones; follow with -f.
+    Read(entries::ReadOptions),
     /// List, delete and erase streams.
     #[command(subcommand)]
     Stream(streams::Command),
-    /// List the types of the stored entries.
-    Types(status::Options),
-    /// Show, try out and set how long entries are kept.
+    /// Process entries in order, from a position that the log stores.
     #[command(subcommand)]
-    Retention(retention::Command),
-    /// Keep old entries only in object storage. On Kubernetes, edit spec.history instead.
-    #[command(subcommand)]
-    Tiering(tiering::Command),
-    /// Remove the bytes of deleted streams from all volumes now, and wait for it.
-    #[command(mut_arg("timeout", admin_request::long_timeout))]
-    Purge(admin_request::Options),
-    /// Show which copies of the log still have deleted or erased entries.
-    #[command(subcommand)]
-    Erasure(erasure::Command),
-    /// Save, fetch and list checkpoints: the application's state at an index.
-    #[command(subcommand)]
-    Checkpoint(checkpoints::Command),
-    /// Manage consumers: named positions after which retention keeps all entries.
-    #[command(subcommand)]
-    Consumers(consumers::Command),
+    Consumer(consumers::Command),
     /// Manage work queues, and run a command for each job.
     #[command(subcommand)]
     Queue(queue::Command),
-    /// Manage schedules, which append an entry by a cron expression.
+    /// Append an entry periodically, by a cron expression.
     #[command(subcommand)]
     Schedule(schedule::Command),
     /// Run a command under a lock, or show who holds it.
-    Lock(lock::Options),
+    #[command(subcommand)]
+    Lock(lock::Command),
     /// Read, write and watch the rows of a key-value table.
     #[command(subcommand)]
     Table(table::Command),
-    /// Serve a read-only web UI on this machine, until Ctrl-C: members, charts, entries, consumers and queues.
+    /// Save and fetch the application's state at an index.
+    #[command(subcommand)]
+    Checkpoint(checkpoints::Command),
+    /// Show the status of this member and its cluster.
+    Status(status::Options),
+    /// Wait until this member is ready, or knows a leader.
+    Wait(wait::WaitOptions),
+    /// Serve a read-only web UI on this machine, until Ctrl-C.
     Ui(ui::Options),
+    /// Run one member, as the operator does in each pod.
+    Run(Box<run::Options>),
+    /// Serve the socket of a remote log in this pod or on this machine.
+    Proxy(proxy::Options),
+    /// Operate a log: retention, backup, export, membership, repair.
+    #[command(subcommand)]
+    Admin(admin::Command),
     /// Connect standard input and output to the member: for `kubectl synod ui`.
     #[command(hide = true)]
     Relay(ui::RelayOptions),
-    /// Kill the commands of `queue work` or `lock` when it ends.
+    /// Kill the commands of `queue work` or `lock run` when it ends.
     #[command(hide = true)]
     Watchdog,
-    /// Show the status of this member and its cluster.
-    Status(status::Options),
-    /// List the members of the cluster.
-    Members(status::Options),
-    /// List all configurations and leaderships so far.
-    ClusterHistory(status::Options),
-    /// Print whether this member leads, and the fencing epoch that its application appends with.
-    Role(role::Options),
-    /// Wait until this member is ready, or knows a leader.
-    Wait(wait::WaitOptions),
-    /// Succeed if this member responds: for probes in scripts.
-    Probe(wait::ProbeOptions),
-    /// Transfer leadership to another member before this one stops: the preStop hook.
-    ///
-    /// For two minutes this member does not
-    /// campaign, unless no other one leads. SIGTERM also transfers leadership.
-    Prestop(wait::PrestopOptions),
-    /// Show what a data directory holds: identity, positions, configuration.
-    Inspect(offline::InspectOptions),
-    /// Check every slot record of a data directory, and report damage.
-    Fsck(offline::InspectOptions),
-    /// Export a log or its backup as Parquet, or a data directory as lines of JSON.
-    Export(Box<export::Options>),
-    /// Save a running log, and list, verify and prune archives.
-    #[command(subcommand)]
-    Backup(backup::Command),
-    /// Create a new cluster of one member from an archive: at its end, at an index, or at a time.
-    Restore(backup::RestoreOptions),
-    /// Stop or resume the writes to this log, so that another one can take over.
-    #[command(subcommand)]
-    Demotion(demotion::Command),
-    /// List what the grants of remote clients hold in the log, and release it.
-    #[command(subcommand)]
-    Grants(grants::Command),
-    /// Recover from the permanent loss of a quorum.
-    ///
-    /// Shows what would be kept and lost, then creates a new
-    /// cluster of one member from the survivors' directories, which are not changed.
-    Recover(recover::RecoverOptions),
-    /// Form a cluster and change its members, without an operator.
-    #[command(subcommand)]
-    Admin(admin::Command),
-    /// Print a completion script for your shell.
-    Completion {
-        /// The shell.
-        shell: clap_complete::Shell,
-    },
 }
 
 /// A failure that the command's output already describes.
@@ -227,7 +169,7 @@ pub fn main() -> ExitCode {
     }
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        // A closed pipe (`synod tail | head`) is not an error.
+        // A closed pipe (`synod read | head`) is not an error.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             if let Some(lock::CommandFailed(code)) = error.downcast_ref() {
@@ -266,45 +208,20 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Dev(options) => dev::run(*options).await,
         Command::Proxy(options) => proxy::run(options).await,
         Command::Append(options) => append::append(options).await,
-        Command::Tail(options) => entries::tail(options).await,
         Command::Read(options) => entries::read(options).await,
-        Command::Subscribe(options) => subscribe::run(options).await,
         Command::Stream(command) => streams::run(command).await,
-        Command::Types(options) => streams::types(options).await,
-        Command::Retention(command) => retention::run(command).await,
-        Command::Tiering(command) => tiering::run(command).await,
-        Command::Erasure(command) => erasure::run(command).await,
-        Command::Purge(options) => purge::run(options).await,
         Command::Checkpoint(command) => checkpoints::run(command).await,
-        Command::Consumers(command) => consumers::run(command).await,
+        Command::Consumer(command) => consumers::run(command).await,
         Command::Queue(command) => queue::run(command).await,
         Command::Schedule(command) => schedule::run(command).await,
-        Command::Lock(options) => lock::run(options).await,
+        Command::Lock(command) => lock::run(command).await,
         Command::Table(command) => table::run(command).await,
         Command::Ui(options) => ui::run(options).await,
         Command::Relay(options) => ui::relay(options).await,
         Command::Watchdog => child::run_watchdog(),
         Command::Status(options) => status::status(options).await,
-        Command::Members(options) => status::members(options).await,
-        Command::ClusterHistory(options) => status::history(options).await,
-        Command::Role(options) => role::run(options).await,
         Command::Wait(options) => wait::wait(options).await,
-        Command::Probe(options) => wait::probe(options).await,
-        Command::Prestop(options) => wait::prestop(options).await,
-        Command::Inspect(options) => offline::inspect(&options),
-        Command::Fsck(options) => offline::fsck(&options),
-        Command::Export(options) => export::run(*options).await,
-        Command::Backup(command) => backup::run(command).await,
-        Command::Restore(options) => backup::restore(options).await,
-        Command::Grants(command) => grants::run(command).await,
-        Command::Demotion(command) => demotion::run(command).await,
-        Command::Recover(options) => recover::recover(&options).await,
         Command::Admin(command) => admin::run(command).await,
-        Command::Completion { shell } => {
-            let mut text = Vec::new();
-            clap_complete::generate(shell, &mut Cli::command(), "synod", &mut text);
-            Ok(std::io::stdout().write_all(&text)?)
-        }
     }
 }
 

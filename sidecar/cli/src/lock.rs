@@ -6,7 +6,7 @@ use crate::escape::escape_bytes;
 use crate::failure::{print_line, print_staleness, print_stderr};
 use crate::{Format, status, stop_signal, units};
 use anyhow::{Context, bail};
-use clap::Args;
+use clap::{Args, Subcommand};
 use futures::TryStreamExt;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -17,40 +17,54 @@ use std::process::Stdio;
 use std::time::Duration;
 use synod_client::{Client, Consistency, LockEvent, LockHolder, LockOptions};
 
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum Command {
+    /// Wait for a lock, and run a command while holding it.
+    Run(Run),
+    /// Print a lock's name, token, number of waiters and value, unless it is free.
+    Get {
+        /// The lock's name.
+        name: String,
+        #[command(flatten)]
+        common: status::Options,
+    },
+    /// Print the locks that are held.
+    List(Selection),
+    /// Print the locks that are held, then each new holder, and each that ends. A holder that has ended has the token 0.
+    Watch(Selection),
+}
+
 #[derive(Clone, Debug, Args)]
-#[group(id = "lock")]
+pub(super) struct Selection {
+    /// Only the locks whose names begin with this.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    prefix: String,
+    #[command(flatten)]
+    common: status::Options,
+}
+
+#[derive(Clone, Debug, Args)]
 #[command(
     after_help = "The lock is renewed while the command runs, and the exit code is the command's. If a renewal fails \
                   for too long, or this program is killed, the command is killed before the lock expires. SIGTERM and \
                   Ctrl-C reach the command as SIGTERM, and its children are killed once it has ended. Ctrl-Z is \
                   ignored. The command cannot read from a terminal.\n\nExample:\n  \
-                  synod lock migration -- ./migrate"
+                  synod lock run migration -- ./migrate"
 )]
-pub(super) struct Options {
-    /// The lock's name. Without a command, print its name, token, number of waiters and value, unless it is free.
-    /// `synod lock list` prints all locks that are held.
-    #[arg(required_unless_present = "list")]
-    name: Option<String>,
-    /// The same as `synod lock list`.
-    #[arg(long, conflicts_with_all = ["name", "command"])]
-    list: bool,
-    /// List only the locks whose names begin with this.
-    #[arg(long, value_name = "TEXT", conflicts_with = "command")]
-    prefix: Option<String>,
-    /// After the list, print each new holder, and each that ends. A holder that has ended has the token 0.
-    #[arg(long, conflicts_with = "command")]
-    watch: bool,
+pub(super) struct Run {
+    /// The lock's name.
+    name: String,
     /// How long the lock outlasts a crash: 1s to 24h; 15s by default.
-    #[arg(long, value_name = "DURATION", value_parser = units::parse_positive, requires = "command")]
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_positive)]
     ttl: Option<Duration>,
     /// What others see while the lock is held, such as an address.
-    #[arg(long, value_name = "TEXT", requires = "command")]
+    #[arg(long, value_name = "TEXT")]
     value: Option<String>,
     /// Fail if the lock is not free within this time, which may be 0. By default there is no limit.
-    #[arg(long, value_name = "DURATION", value_parser = units::parse_wait, requires = "command")]
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_wait)]
     wait: Option<Duration>,
     /// Run this command, with the fencing token in SYNOD_LOCK_TOKEN.
-    #[arg(last = true, value_name = "COMMAND")]
+    #[arg(last = true, required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
     #[command(flatten)]
     common: status::Options,
@@ -61,29 +75,34 @@ pub(super) struct Options {
 #[error("the command ended with exit code {0}")]
 pub(super) struct CommandFailed(pub(super) u8);
 
-pub(super) async fn run(options: Options) -> anyhow::Result<()> {
-    let member = &options.common.member;
-    dispatch(&member.client()?, &options).await.map_err(|error| member.explain(error))
+pub(super) async fn run(command: Command) -> anyhow::Result<()> {
+    let status::Options { member, output } = match &command {
+        Command::Run(Run { common, .. }) | Command::Get { common, .. } => common,
+        Command::List(selection) | Command::Watch(selection) => &selection.common,
+    };
+    let client = member.client()?;
+    let result = match &command {
+        Command::Run(options) => run_under_lock(&client, options).await,
+        Command::Get { name, .. } => get(&client, name, *output).await,
+        Command::List(selection) => list(&client, &selection.prefix, *output).await,
+        Command::Watch(selection) => watch(&client, &selection.prefix, *output).await,
+    };
+    result.map_err(|error| member.explain(error))
 }
 
-async fn dispatch(client: &Client, options: &Options) -> anyhow::Result<()> {
-    let is_list = |name: &String| name == "list" && options.command.is_empty();
-    let Some(name) = options.name.as_ref().filter(|name| !is_list(name)) else {
-        return list(client, options).await;
-    };
-    if options.prefix.is_some() || options.watch {
-        bail!("--prefix and --watch are options of `synod lock list`");
-    }
-    // An acquisition waits out any outage, so a wrong socket must fail here.
+async fn get(client: &Client, name: &str, output: Format) -> anyhow::Result<()> {
     let held = client.lock(name).get(Consistency::Linearizable).await?;
-    let Some((program, arguments)) = options.command.split_first() else {
-        if held.is_none() {
-            print_stderr(format_args!(
-                "synod: the lock {name} is free; `synod lock list` shows those that are held"
-            ));
-        }
-        return held.iter().try_for_each(|lock| print(lock, options.common.output));
-    };
+    if held.is_none() {
+        print_stderr(format_args!("synod: the lock {name} is free"));
+    }
+    held.iter().try_for_each(|lock| print(lock, output))
+}
+
+async fn run_under_lock(client: &Client, options: &Run) -> anyhow::Result<()> {
+    let name = &options.name;
+    let (program, arguments) = options.command.split_first().context("give a command after --")?;
+    // An acquisition waits out any outage, so a wrong socket must fail here.
+    client.lock(name).get(Consistency::Linearizable).await?;
     let watchdog = Watchdog::start().context("cannot start the watchdog process")?;
     let (lock, mut stop) = (client.lock(name), std::pin::pin!(stop_signal()));
     let how = LockOptions { ttl: options.ttl, value: options.value.clone().unwrap_or_default().into() };
@@ -119,13 +138,8 @@ async fn dispatch(client: &Client, options: &Options) -> anyhow::Result<()> {
     }
 }
 
-async fn list(client: &Client, options: &Options) -> anyhow::Result<()> {
-    let (prefix, output) = (options.prefix.as_deref().unwrap_or_default(), options.common.output);
-    // Also before a watch, which would wait out a wrong socket as it does any outage.
+async fn list(client: &Client, prefix: &str, output: Format) -> anyhow::Result<()> {
     let held = client.locks_with_prefix(prefix, Consistency::Linearizable).await?;
-    if options.watch {
-        return watch(client, prefix, output).await;
-    }
     if held.is_empty() && output == Format::Text {
         print_stderr(format_args!("synod: no {}lock is held", if prefix.is_empty() { "" } else { "such " }));
     }
@@ -133,6 +147,8 @@ async fn list(client: &Client, options: &Options) -> anyhow::Result<()> {
 }
 
 async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<()> {
+    // A watch waits out any outage, so a wrong socket must fail here.
+    client.locks_with_prefix(prefix, Consistency::Linearizable).await?;
     let print_ended = |name: &String| match output {
         Format::Text => print_line(format_args!("{name}\t0\t0\t")),
         Format::Json => print_line(json!({"name": name, "token": 0, "ended": true})),

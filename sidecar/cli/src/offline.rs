@@ -375,7 +375,7 @@ pub(super) fn fsck(options: &InspectOptions) -> anyhow::Result<()> {
         ))?;
         if evicted_files > 0 {
             print_line(format_args!(
-                "{evicted_files} more history files have only their tables here: `synod backup verify` checks their entries"
+                "{evicted_files} more history files have only their tables here: `synod admin backup verify` checks their entries"
             ))?;
         }
         if missing > 0 {
@@ -434,7 +434,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     if Index(options.from) < first && options.from > 1 {
         bail!("index {} is trimmed here: the log of this disk begins at {first}", options.from);
     }
-    let unreadable = "this disk cannot be exported: run `synod fsck` for details";
+    let unreadable = "this disk cannot be exported: run `synod admin fsck` for details";
     let disks = Disks::new(&options.directory.dir, &[], vec![offline.reader()]);
     let tombstones = disks.tombstones(manifest, history.deletions.last.min(last)).context(unreadable)?;
     let range = Range { after: first.max(Index(options.from)).previous(), through: last };

@@ -196,7 +196,7 @@ async fn compare_with_ledger(
     let location = options.backup.as_ref().map(|url| options.store.location(url));
     if let Err(why) = check_erasures(plan, genesis.cluster, location, &options.from).await {
         bail!(
-            "this recovery might bring erased streams back: {why}. Use `synod restore` instead, name the backup with --backup, \
+            "this recovery might bring erased streams back: {why}. Use `synod admin restore` instead, name the backup with --backup, \
              or accept that with --undo-erasures"
         );
     }

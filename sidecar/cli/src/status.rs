@@ -64,7 +64,7 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
     let ready = if status.ready { "ready".to_owned() } else { format!("not ready: {}", status.reason) };
     row("State", format!("{}, {ready}", status.state));
     if status.demoted {
-        row("Writes", "rejected: the log is demoted; see `synod demotion status`".to_owned());
+        row("Writes", "rejected: the log is demoted; see `synod admin demotion status`".to_owned());
     }
     if !status.damage.is_empty() {
         row("Damage", status.damage.clone());
@@ -200,7 +200,9 @@ pub(super) fn describe_tiering(tiering: &TieringStatus) -> Option<String> {
 pub(super) fn describe_other_copies(purge: &PurgeStatus) -> Option<String> {
     let through = purge.copies.iter().map(|copy| copy.clean_through).min()?;
     (through < purge.purged_through).then(|| {
-        format!("other copies may have what was deleted after index {through}: see `synod erasure status`")
+        format!(
+            "other copies may have what was deleted after index {through}: see `synod admin erasure status`"
+        )
     })
 }
 

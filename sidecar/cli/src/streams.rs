@@ -1,4 +1,4 @@
-//! `stream` and `types`.
+//! `stream`.
 
 use crate::Format;
 use crate::failure::{print_done, print_line};
@@ -27,6 +27,8 @@ pub(crate) enum Command {
         #[command(flatten)]
         options: Options,
     },
+    /// List the types of the stored entries.
+    Types(Options),
     /// Delete a stream, and print the index of its tombstone. This cannot be undone.
     ///
     /// Entries that are also in other streams stay there.
@@ -51,6 +53,7 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
             let after = after.unwrap_or_default();
             list(ListOptions { category, after, limit, ..ListOptions::default() }, &options).await
         }
+        Command::Types(options) => types(options).await,
         Command::Delete { tag, erase, expected, options } => {
             let client = options.member.client()?;
             let stream = client.stream(tag);
@@ -82,7 +85,7 @@ async fn list(mut request: ListOptions, options: &Options) -> anyhow::Result<()>
     }
 }
 
-pub(crate) async fn types(options: Options) -> anyhow::Result<()> {
+async fn types(options: Options) -> anyhow::Result<()> {
     let types = options.member.client()?.types(Consistency::Linearizable).await;
     let types = types.map_err(|error| options.member.explain(error))?;
     match options.output {

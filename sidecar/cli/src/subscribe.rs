@@ -1,7 +1,7 @@
-//! `subscribe`: delivers a consumer's entries to standard output or to a command.
+//! `consumer subscribe`: delivers a consumer's entries to standard output or to a command.
 
 use super::connect::Member;
-use super::entries::{EntryFormat, write_entry};
+use super::entries::{EntryFormat, View, write_entry};
 use super::failure::print_stderr;
 use super::filter::Filter;
 use super::{Format, child, stop_signal};
@@ -21,18 +21,17 @@ const PRINT_BATCH: usize = 256;
 const SKIP_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = "Example:\n  synod subscribe --consumer mailer -- ./send-mail")]
+#[command(after_help = "Example:\n  synod consumer subscribe mailer -- ./send-mail")]
 pub(super) struct Options {
     #[command(flatten)]
     member: Member,
     /// The consumer; it is registered if there is none of that name.
-    #[arg(long, value_name = "NAME")]
+    #[arg(value_name = "NAME")]
     consumer: String,
     #[command(flatten)]
     filter: Filter,
-    /// Continue with the entries that remain, instead of failing where some were removed or lost.
-    #[arg(long)]
-    retained_only: bool,
+    #[command(flatten)]
+    view: View,
     /// Fail if the member is unreachable or cut off from the leader for --timeout, instead of waiting in silence.
     #[arg(long)]
     require_leader: bool,
@@ -40,14 +39,14 @@ pub(super) struct Options {
     #[arg(long, conflicts_with = "command")]
     auto_advance: bool,
     /// Pass up to N entries to each run of the command, one a line, formatted by -o.
-    #[arg(long, value_name = "N", requires = "command", conflicts_with = "raw", value_parser = clap::value_parser!(u16).range(1..=4_096))]
+    #[arg(long, value_name = "N", requires = "command", conflicts_with = "payload_only", value_parser = clap::value_parser!(u16).range(1..=4_096))]
     batch: Option<u16>,
-    /// text: index and entry, with invisible characters escaped. json: an object a line.
+    /// text: index, type, streams and payload, with invisible characters escaped. json: an object a line.
     #[arg(short, long, value_enum)]
     output: Option<Format>,
     /// Print the bytes of each entry as they are and a newline, and nothing else.
     #[arg(long, conflicts_with = "output")]
-    raw: bool,
+    payload_only: bool,
     /// Run this command for each entry, with the payload as its standard input, and SYNOD_ENTRY_INDEX, SYNOD_ENTRY_TYPE,
     /// SYNOD_ENTRY_TAGS (one a line), SYNOD_ENTRY_TOMBSTONE, SYNOD_ENTRY_REDACTED and SYNOD_ENTRY_LOG_ID set. The
     /// consumer advances when it exits with 0; otherwise this program stops, and the entry is delivered again next time.
@@ -56,14 +55,12 @@ pub(super) struct Options {
 }
 
 impl Options {
-    fn subscribe_options(&self) -> SubscribeOptions {
-        SubscribeOptions {
-            query: self.filter.query(),
-            retained_only: self.retained_only,
+    fn subscribe_options(&self) -> anyhow::Result<SubscribeOptions> {
+        Ok(SubscribeOptions {
             require_leader: self.require_leader,
             give_up_after: self.require_leader.then(|| self.member.timeout()),
-            ..SubscribeOptions::default()
-        }
+            ..self.view.subscribe_options(self.filter.query())?
+        })
     }
 
     /// Prints entries, or runs the command on them.
@@ -94,8 +91,11 @@ impl Options {
 
     /// Formats entries as they are printed.
     fn format_lines(&self, entries: &[Entry]) -> std::io::Result<Vec<u8>> {
-        let form =
-            if self.raw { EntryFormat::Raw } else { EntryFormat::As(self.output.unwrap_or(Format::Text)) };
+        let form = if self.payload_only {
+            EntryFormat::Payload
+        } else {
+            EntryFormat::As(self.output.unwrap_or(Format::Text))
+        };
         let mut lines = Vec::new();
         entries.iter().try_for_each(|entry| write_entry(&mut lines, entry, form))?;
         Ok(lines)
@@ -104,7 +104,7 @@ impl Options {
     /// The standard input of the command: the bare payload, unless the options ask for lines.
     fn command_input(&self, entries: &[Entry]) -> std::io::Result<Vec<u8>> {
         match entries {
-            [entry] if self.batch.is_none() && self.output.is_none() && !self.raw => {
+            [entry] if self.batch.is_none() && self.output.is_none() && !self.payload_only => {
                 Ok(entry.payload.to_vec())
             }
             _ => self.format_lines(entries),
@@ -114,6 +114,7 @@ impl Options {
 
 /// Delivers the entries after the consumer's position, then new ones. With a command, delivery is at least once.
 pub(super) async fn run(options: Options) -> anyhow::Result<()> {
+    let subscribe_options = options.subscribe_options()?;
     let client = options.member.client()?;
     let (consumers, name) = (client.consumers(), options.consumer.as_str());
     let explain = |error| options.member.explain(error);
@@ -136,7 +137,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let wake_after = if advances && query.is_some() { refresh.min(SKIP_INTERVAL) } else { refresh };
     // A new consumer starts with the entries that remain, and holds them from then on.
     let start = if registered.created { Start::First } else { Start::Consumer(name.to_owned()) };
-    let subscription = client.subscribe_with(start, options.subscribe_options());
+    let subscription = client.subscribe_with(start, subscribe_options);
     let mut batches = subscription.await.map_err(explain)?.ready_chunks(size);
     // A signal is handled between two runs of the command, so that none is left behind. Printing can block, and just ends.
     let mut stop =

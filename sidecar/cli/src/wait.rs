@@ -1,9 +1,9 @@
-//! `wait`, `probe` and `prestop`: for scripts and hooks.
+//! `wait` and `admin prestop`: for scripts and hooks.
 
 use super::connect::{DataDir, Socket};
 use super::failure::{error_chain, print_stderr};
 use super::units;
-use anyhow::{anyhow, bail};
+use anyhow::anyhow;
 use clap::{Args, ValueEnum};
 use std::time::Duration;
 use synod_proto::admin::v1::PrepareStopRequest;
@@ -32,7 +32,7 @@ pub(super) struct WaitOptions {
     /// What to wait for.
     #[arg(long = "for", value_enum, default_value_t = Condition::Ready)]
     what: Condition,
-    /// How long to wait, such as 30s or 5m; 0: check once.
+    /// How long to wait, such as 30s or 5m; 0: check once, as a probe does.
     #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = units::parse_wait)]
     timeout: Duration,
 }
@@ -56,28 +56,6 @@ pub(super) async fn wait(options: WaitOptions) -> anyhow::Result<()> {
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-#[derive(Clone, Debug, Args)]
-pub(super) struct ProbeOptions {
-    #[command(flatten)]
-    socket: Socket,
-    /// Succeed only if the member is also ready.
-    #[arg(long)]
-    ready: bool,
-    /// Timeout of the request, such as 3s.
-    #[arg(long, default_value = "3s", value_name = "DURATION", value_parser = units::parse_timeout)]
-    timeout: Duration,
-}
-
-pub(super) async fn probe(options: ProbeOptions) -> anyhow::Result<()> {
-    let client = options.socket.client(options.timeout)?;
-    let status = synod_client::wire::status(&client).await;
-    let status = status.map_err(|error| options.socket.explain(error))?;
-    if options.ready && !status.ready {
-        bail!("not ready: {}", status.reason);
-    }
-    Ok(())
 }
 
 #[derive(Clone, Debug, Args)]

@@ -15,11 +15,11 @@ use synod_proto::v1::{AppendRequest, ClaimRequest, Failure, NewEntry, Outcome};
 const SUCCESSOR: &str = "--successor=aaaaaaaa-aaaa-aaaa-aaaa-aaaaaaaaaaaa";
 
 fn demotion(member: &Member, arguments: &[&str]) -> Value {
-    run_json(&[&["demotion"], arguments, &["--data-dir", text(&member.data_dir)]].concat())
+    run_json(&[&["admin", "demotion"], arguments, &["--data-dir", text(&member.data_dir)]].concat())
 }
 
 fn failing(member: &Member, arguments: &[&str]) -> String {
-    run_failing(&[&["demotion"], arguments, &["--data-dir", text(&member.data_dir)]].concat())
+    run_failing(&[&["admin", "demotion"], arguments, &["--data-dir", text(&member.data_dir)]].concat())
 }
 
 /// Makes one attempt, where an SDK would retry.
@@ -105,8 +105,9 @@ async fn a_waiting_claim_ends_and_a_subscriber_waits_for_the_abort() {
     // The subscriber's command demotes the log, so the consumer cannot advance after it.
     let mut subscribe = binary();
     subscribe.args([
+        "consumer",
         "subscribe",
-        "--consumer=reader",
+        "reader",
         "--timeout=2s",
         "--socket",
         text(&member.socket),
@@ -114,6 +115,7 @@ async fn a_waiting_claim_ends_and_a_subscriber_waits_for_the_abort() {
     ]);
     subscribe.args([
         env!("CARGO_BIN_EXE_synod"),
+        "admin",
         "demotion",
         "prepare",
         SUCCESSOR,
@@ -147,6 +149,7 @@ async fn a_recovery_keeps_the_demotion_and_releases_a_job_on_its_last_attempt() 
     assert_eq!(old.members[0].terminate(), Some(0));
     let new = Cluster::start_with(1, |member| {
         let recover = [
+            "admin",
             "recover",
             "--from",
             text(&old.members[0].data_dir),

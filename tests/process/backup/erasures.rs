@@ -14,7 +14,7 @@ use synod_proto::admin::v1::{ArchiveLocation, RestoreMode, RestorePhase};
 const URL: &str = "s3://backups/shop";
 
 pub(super) fn erasure(member: &Member, arguments: &[&str]) -> Value {
-    run_json(&[&["erasure"], arguments, &["--data-dir", text(&member.data_dir)]].concat())
+    run_json(&[&["admin", "erasure"], arguments, &["--data-dir", text(&member.data_dir)]].concat())
 }
 
 /// Waits until the copies have exactly these kinds and states.
@@ -63,6 +63,7 @@ async fn take_over(source: uuid::Uuid, options: &[&str], backup: &Value) -> Clus
     let mut cluster = Cluster::start_with(1, |member| {
         let source = format!("--cluster-id={source}");
         let restore = [
+            "admin",
             "restore",
             "--take-over",
             "--from",
@@ -96,7 +97,7 @@ async fn erase_and_switch_over(tag: &str, backup: &Value, location: ArchiveLocat
     await_copies(source, &["member pending", "archive pending", "standby pending"]).await;
     assert_ne!(files_with(&standby.data_dir, SECRET), BTreeSet::new());
 
-    administer(&first, &["purge"]).await;
+    administer(&first, &["admin", "purge"]).await;
     await_copies(source, &["member clean", "archive pending", "standby clean"]).await;
     assert_eq!(files_with(&standby.data_dir, SECRET), BTreeSet::new());
     for action in ["prepare", "commit"] {
@@ -131,7 +132,7 @@ async fn erasure_outlives_a_switchover_and_two_restores_in_an_encrypted_bucket()
     let mut third = take_over(first.cluster_id, &[&access[..], &["--until-index=2"]].concat(), &backup).await;
     assert_eq!(payloads(&third.members[0]).await, [CONTROL]);
     third.members[0].client().stream("user:17").append("once more", 0).await.unwrap();
-    administer(&third, &["purge"]).await;
+    administer(&third, &["admin", "purge"]).await;
     third.members[0].terminate();
     let mut logs = vec![first.cluster_id, second.cluster_id, third.cluster_id];
     assert_ne!(objects_with(&repository, &logs[..1], SECRET).await, [""; 0]);
@@ -173,7 +174,7 @@ async fn ledger_of_a_million_records_is_applied_and_inherited() {
     cluster.members[0].terminate();
     let restore = |name: &str| {
         let (dir, began) = (to.path().join(name), std::time::Instant::now());
-        let report = run_json(&["restore", "--from", url, "--to", text(&dir), "--until-index=1"]);
+        let report = run_json(&["admin", "restore", "--from", url, "--to", text(&dir), "--until-index=1"]);
         println!("the restore {name} the million took {:?}", began.elapsed());
         assert_eq!(report["repeated_erasures"], 1);
         let inherited = std::fs::read(dir.join("erasures").join(report["new_cluster_id"].as_str().unwrap()));
@@ -222,7 +223,7 @@ async fn replaced_log_serves_no_entries_until_it_is_resumed() {
     member.client().stream("user:17").append(SECRET, 0).await.unwrap();
     administer(
         &cluster,
-        &["demotion", "force", "--successor", &uuid::Uuid::new_v4().to_string(), "--index=1"],
+        &["admin", "demotion", "force", "--successor", &uuid::Uuid::new_v4().to_string(), "--index=1"],
     )
     .await;
     for path in [
@@ -246,7 +247,7 @@ async fn replaced_log_serves_no_entries_until_it_is_resumed() {
         let response = String::from_utf8(curl.output().unwrap().stdout).unwrap();
         assert!(response.contains("has taken over by force"), "{path}: {response}");
     }
-    administer(&cluster, &["demotion", "resume"]).await;
+    administer(&cluster, &["admin", "demotion", "resume"]).await;
     assert_eq!(payloads(member).await, [SECRET]);
 }
 
@@ -265,7 +266,7 @@ async fn abandoned_file_undoes_an_erasure_only_on_request() {
     seal(&cluster).await;
     client.stream("user:2").append(CONTROL, 0).await.unwrap();
     seal(&cluster).await;
-    administer(&cluster, &["tiering", "enable", "--local-bytes=0"]).await;
+    administer(&cluster, &["admin", "tiering", "enable", "--local-bytes=0"]).await;
     tiering::await_evicted(member, 3).await;
     flush(member).await;
 
@@ -293,7 +294,16 @@ async fn copy_is_ignored_unless_it_has_run_only_after_its_source() {
     source.members[0].client().append("production").await.unwrap();
     source.members[0].terminate();
     let mut copy = Cluster::start_with(1, |member| {
-        run_json(&["restore", "--from", url, "--to", text(&member.data_dir), "--name", &member.name]);
+        run_json(&[
+            "admin",
+            "restore",
+            "--from",
+            url,
+            "--to",
+            text(&member.data_dir),
+            "--name",
+            &member.name,
+        ]);
         prepare(member, &backup);
     })
     .await;
@@ -301,13 +311,14 @@ async fn copy_is_ignored_unless_it_has_run_only_after_its_source() {
     copy.members[0].client().append("drill").await.unwrap();
     flush(&copy.members[0]).await;
     copy.members[0].terminate();
-    assert_eq!(run_json(&["backup", "list", url])[1]["lineage"], "copy");
+    assert_eq!(run_json(&["admin", "backup", "list", url])[1]["lineage"], "copy");
     assert_eq!(payloads(&restore(url, &[]).await.members[0]).await, ["production"]);
 
     let heartbeat = std::fs::File::open(bucket.path().join(format!("{id}/heartbeat"))).unwrap();
     heartbeat.set_modified(SystemTime::now() + Duration::from_hours(1)).unwrap();
     assert!(
-        run_failing(&["restore", "--from", url, "--to", text(to.path())]).contains("only after that ended")
+        run_failing(&["admin", "restore", "--from", url, "--to", text(to.path())])
+            .contains("only after that ended")
     );
 }
 
@@ -322,7 +333,7 @@ async fn retry_confirms_no_erased_payload_after_the_deduplication_window() {
     };
     append("born 1985").await.unwrap();
     client.stream("user:17").erase(None).await.unwrap();
-    administer(&cluster, &["purge"]).await;
+    administer(&cluster, &["admin", "purge"]).await;
     until("a wrong guess is no longer told from a right one", || async {
         // The time of an idle log advances only once a minute.
         client.append("filler").await.unwrap();

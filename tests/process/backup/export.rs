@@ -68,7 +68,7 @@ async fn append_samples(client: &Client, stream: &str) -> u64 {
 }
 
 fn export<'a>(to: &'a Path, source: &[&'a str]) -> Vec<&'a str> {
-    [&["export", "--format=parquet", "--to", text(to)], source].concat()
+    [&["admin", "export", "--format=parquet", "--to", text(to)], source].concat()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,7 +81,7 @@ async fn both_sources_export_what_a_reader_sees() {
             .await;
     let (member, client) = (&cluster.members[0], cluster.members[0].client());
     change_settings(member, "--seal-bytes=32768");
-    administer(&cluster, &["tiering", "enable", "--local-bytes=0"]).await;
+    administer(&cluster, &["admin", "tiering", "enable", "--local-bytes=0"]).await;
     let from_log = export(live.path(), &["--socket", text(&member.socket)]);
     let without_keys = export(archived.path(), &["--archive", text(bucket.path())]);
     let from_archive = [&without_keys[..], &["--backup-keys-dir", text(keys.path())]].concat();

@@ -145,7 +145,10 @@ async fn a_full_disk_empties_when_the_store_returns_and_the_archive_has_no_gap()
     bucket.recover();
     accepts_appends_again(member).await;
     flush(member).await;
-    assert_eq!(run_json(&["backup", "verify", &bucket.url()])["archive"]["restorable"][0]["first_index"], 1);
+    assert_eq!(
+        run_json(&["admin", "backup", "verify", &bucket.url()])["archive"]["restorable"][0]["first_index"],
+        1
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -176,7 +179,7 @@ async fn skip_releases_the_hold_on_a_full_disk_and_the_gap_stays_visible() {
         backup_until(member, "the archive has a new base", is_complete).await.archive.unwrap().ranges;
     assert_eq!((ranges.len(), ranges[0].last_index, member.metric("synod_backup_gaps")), (2, 2, 1));
     assert!(
-        String::from_utf8_lossy(&command(&["backup", "verify", &bucket.url()]).stdout)
+        String::from_utf8_lossy(&command(&["admin", "backup", "verify", &bucket.url()]).stdout)
             .contains("there is a gap")
     );
     assert_eq!(restore(&bucket.url(), &[]).await.members[0].status().await.last_index, last);
@@ -215,7 +218,7 @@ async fn verification_repairs_a_damaged_object_and_reports_a_gap() {
     let first = bucket.objects("slots").remove(0);
     let intact = std::fs::read(&first).unwrap();
     std::fs::write(&first, &intact[..intact.len() / 2]).unwrap();
-    run_failing(&["backup", "verify", &bucket.url()]);
+    run_failing(&["admin", "backup", "verify", &bucket.url()]);
     (backup["maintenanceInterval"], backup["verifyInterval"]) = ("1s".into(), "1s".into());
     configure(member, &backup);
     let state = backup_until(member, "it has verified", |state| state.verification.is_some()).await;
@@ -245,7 +248,8 @@ async fn the_leader_merges_and_expires() {
     archived(member, append_numbers(&member.client(), 1).await).await;
     until("old objects are gone", || async {
         member.client().append("entry").await.unwrap();
-        let first_index = &run_json(&["backup", "list", &bucket.url()])[0]["restorable"][0]["first_index"];
+        let first_index =
+            &run_json(&["admin", "backup", "list", &bucket.url()])[0]["restorable"][0]["first_index"];
         if first_index.as_u64() > Some(80) { Ok(()) } else { Err(member.log_tail()) }
     })
     .await;
@@ -256,8 +260,8 @@ async fn the_leader_merges_and_expires() {
     .await;
     let last = append_numbers(&member.client(), 1).await;
     cluster.members.iter_mut().for_each(|member| assert_eq!(member.terminate(), Some(0)));
-    run_json(&["backup", "prune", &bucket.url(), "--keep=1s"]);
-    assert_eq!(run_json(&["backup", "verify", &bucket.url()])["replayed_index"], last);
+    run_json(&["admin", "backup", "prune", &bucket.url(), "--keep=1s"]);
+    assert_eq!(run_json(&["admin", "backup", "verify", &bucket.url()])["replayed_index"], last);
     assert_eq!(restore(&bucket.url(), &[]).await.members[0].status().await.last_index, last);
 }
 
@@ -270,5 +274,5 @@ async fn a_flush_uploads_again_what_has_vanished_from_the_store() {
     flush(&source.members[0]).await;
     std::fs::rename(&archive, bucket.path().join("gone")).unwrap();
     flush(&source.members[0]).await;
-    assert_eq!(run_json(&["backup", "verify", text(&archive)])["replayed_index"], 1);
+    assert_eq!(run_json(&["admin", "backup", "verify", text(&archive)])["replayed_index"], 1);
 }

@@ -13,16 +13,16 @@ async fn conflict(member: &Member, reason: &str) {
 async fn branches(member: &Member, url: &str) -> Vec<String> {
     let to = member.socket.with_extension("restored");
     let commands: [&[&str]; 3] = [
-        &["backup", "flush", "--data-dir", text(&member.data_dir)],
-        &["backup", "verify", url],
-        &["restore", "--from", url, "--to", text(&to)],
+        &["admin", "backup", "flush", "--data-dir", text(&member.data_dir)],
+        &["admin", "backup", "verify", url],
+        &["admin", "restore", "--from", url, "--to", text(&to)],
     ];
     for arguments in commands {
         let said = run_failing(arguments);
         assert!(said.contains("has forked"), "{arguments:?}: {said}");
     }
     conflict(member, "ArchiveForked").await;
-    let mut branches = run_json(&["backup", "list", url])[0]["branches"].as_array().unwrap().clone();
+    let mut branches = run_json(&["admin", "backup", "list", url])[0]["branches"].as_array().unwrap().clone();
     branches.sort_by_key(|branch| branch["last_index"].as_u64());
     branches.iter().map(|branch| format!("--branch={}", branch["id"].as_str().unwrap())).collect()
 }
@@ -53,7 +53,7 @@ async fn a_rollback_over_slots_without_entries_is_reported_and_loses_nothing() {
     let [old, new] = &branches(member, url).await[..] else { panic!("not two branches") };
     assert_eq!(restored_entries(url, &[old]).await, ["shared"]);
     assert_eq!(restored_entries(url, &[new]).await, ["shared", "payment"]);
-    run_json(&["backup", "prune", url, old]);
+    run_json(&["admin", "backup", "prune", url, old]);
     assert_eq!(flush(member).await.conflict, None);
     assert_eq!(restored_entries(url, &[]).await, ["shared", "payment"]);
 }
@@ -110,7 +110,7 @@ async fn a_forced_takeover_stops_its_source_only_in_an_encrypted_archive() {
             conflict(member, "SuccessorExists").await;
             member.client().append("it continues").await.unwrap();
         }
-        run_json(&["demotion", "resume", "--data-dir", text(&member.data_dir)]);
+        run_json(&["admin", "demotion", "resume", "--data-dir", text(&member.data_dir)]);
         assert_eq!(flush(member).await.conflict, None);
         member.client().append("resumed").await.unwrap();
     }
@@ -141,7 +141,7 @@ async fn volumes_that_forked_the_archive_stay_among_the_copies_until_they_are_fo
     let copies = ["member pending", "archive pending", "volume unknown"];
     erasures::await_copies(member, &copies).await;
 
-    run_json(&["backup", "prune", url, &other]);
+    run_json(&["admin", "backup", "prune", url, &other]);
     assert_eq!(flush(member).await.conflict, None);
     // The status of this erasure needs a listing without the fork.
     member.client().stream("user:18").erase(None).await.unwrap();

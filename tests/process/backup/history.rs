@@ -31,21 +31,22 @@ async fn restores_and_a_standby_have_the_history_of_their_target() {
     standby.kill();
 
     member.client().stream("user:1").erase(None).await.unwrap();
-    administer(&source, &["purge"]).await;
+    administer(&source, &["admin", "purge"]).await;
     flush(member).await;
-    run_json(&["backup", "save", copy, "--socket", text(&member.socket)]);
+    run_json(&["admin", "backup", "save", copy, "--socket", text(&member.socket)]);
     for archive in [url, copy] {
-        run_json(&["backup", "verify", archive]);
+        run_json(&["admin", "backup", "verify", archive]);
         assert_eq!(read(&restore(archive, &[]).await.members[0].client(), None).await, before[1..]);
     }
 
     // The first file's range still begins with the erased entry.
     let to = source.dir.path().join("reported");
-    assert_eq!(run_json(&["restore", "--from", url, "--to", text(&to)])["first_index"], 2);
+    assert_eq!(run_json(&["admin", "restore", "--from", url, "--to", text(&to)])["first_index"], 2);
 
     let earlier = Cluster::start_with(1, |member| {
         let (to, name) = (text(&member.data_dir), &member.name);
         let report = run_json(&[
+            "admin",
             "restore",
             "--from",
             url,
@@ -87,18 +88,27 @@ async fn recovery_rebuilds_a_file_from_its_slots_and_reports_a_lost_one() {
     assert_eq!(member.terminate(), Some(0));
 
     let from = text(&member.data_dir);
-    assert_eq!(run_json(&["fsck", from])["history_files"], 3);
-    let exported = String::from_utf8(command(&["export", from]).stdout).unwrap();
+    assert_eq!(run_json(&["admin", "fsck", from])["history_files"], 3);
+    let exported = String::from_utf8(command(&["admin", "export", from]).stdout).unwrap();
     let indexes = exported.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["index"].clone());
     assert_eq!(Vec::from_iter(indexes), [2, 3, 4, 5]);
 
     let mut files = history_files(member);
     files.sort_by_key(|file| file.metadata().unwrap().modified().unwrap());
     [&files[0], &files[2]].iter().for_each(|file| std::fs::write(file, "damaged").unwrap());
-    assert!(!command(&["fsck", from]).status.success());
+    assert!(!command(&["admin", "fsck", from]).status.success());
     let recovered = Cluster::start_with(1, |new| {
-        let arguments =
-            ["recover", "--from", from, "--to", text(&new.data_dir), "--name", &new.name, "--undo-erasures"];
+        let arguments = [
+            "admin",
+            "recover",
+            "--from",
+            from,
+            "--to",
+            text(&new.data_dir),
+            "--name",
+            &new.name,
+            "--undo-erasures",
+        ];
         let plan = run_json(&arguments);
         assert_eq!(plan["lost_history"], json!(["1-2"]));
         run_json(&[&arguments[..], &["--approve", plan["approve"].as_str().unwrap()]].concat());

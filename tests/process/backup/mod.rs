@@ -105,8 +105,11 @@ fn run_failing(arguments: &[&str]) -> String {
 async fn restore(url: &str, options: &[&str]) -> Cluster {
     let mut cluster = Cluster::start_with(1, |member| {
         run_json(
-            &[&["restore", "--from", url, "--to", text(&member.data_dir), "--name", &member.name], options]
-                .concat(),
+            &[
+                &["admin", "restore", "--from", url, "--to", text(&member.data_dir), "--name", &member.name],
+                options,
+            ]
+            .concat(),
         );
     })
     .await;

@@ -16,7 +16,7 @@ async fn move_while_no_member_runs_stops_a_restore_from_the_former_archive() {
     configure(member, &settings(text(new.path())));
     member.start();
     until("the move is recorded", || async { termination.metadata() }).await;
-    let said = run_failing(&["restore", "--from", text(old.path()), "--to", text(to.path())]);
+    let said = run_failing(&["admin", "restore", "--from", text(old.path()), "--to", text(to.path())]);
     assert!(said.contains(&format!("moved to {}", text(new.path()))), "{said}");
     restore(text(old.path()), &["--skip-unreadable-erasures"]).await;
 }
@@ -78,6 +78,6 @@ async fn log_whose_backup_file_names_a_successor_accepts_no_append_after_its_sta
         (member.metric("synod_demoted") == 1).then_some(()).ok_or(member.log_tail())
     })
     .await;
-    run_json(&["demotion", "resume", "--data-dir", text(&member.data_dir)]);
+    run_json(&["admin", "demotion", "resume", "--data-dir", text(&member.data_dir)]);
     assert_eq!(member.client().append("resumed").await.unwrap().first_index, 1);
 }

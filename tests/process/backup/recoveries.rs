@@ -21,7 +21,7 @@ async fn recovery_undoes_an_archived_erasure_only_on_request() {
     current.terminate();
     lost.terminate();
 
-    let recover = ["recover", "--to", text(to.path()), "--name", "new", "--from"];
+    let recover = ["admin", "recover", "--to", text(to.path()), "--name", "new", "--from"];
     run_json(&[&recover[..], &[text(&current.data_dir)]].concat());
     let recover = [&recover[..], &[text(&stale.data_dir)]].concat();
     assert!(run_failing(&recover).contains("1 erasures that these volumes lack"));

@@ -66,7 +66,7 @@ async fn a_restored_log_has_the_state_of_its_source_and_a_new_id() {
     })
     .await;
     assert_eq!(restored.members[0].terminate(), Some(0));
-    assert!(command(&["fsck", text(&restored.members[0].data_dir)]).status.success());
+    assert!(command(&["admin", "fsck", text(&restored.members[0].data_dir)]).status.success());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -74,13 +74,17 @@ async fn a_saved_copy_restores_to_an_index_or_a_time_or_creates_nothing() {
     let source = Cluster::start_formed(1).await;
     let (client, copy, to) =
         (source.members[0].client(), source.dir.path().join("copy"), source.dir.path().join("to"));
-    let save = || run_json(&["backup", "save", text(&copy), "--socket", text(&source.members[0].socket)]);
+    let save =
+        || run_json(&["admin", "backup", "save", text(&copy), "--socket", text(&source.members[0].socket)]);
     client.append("good").await.unwrap();
     assert_eq!(save()["last_index"], 1);
     client.append_many(vec!["bad".into(), "worse".into()]).await.unwrap();
     assert_eq!(save()["last_index"], 3);
-    assert_eq!(run_json(&["backup", "verify", text(&copy)])["replayed_index"], 3);
-    assert_eq!(run_json(&["backup", "list", text(&copy)])[0]["cluster_id"], source.cluster_id.to_string());
+    assert_eq!(run_json(&["admin", "backup", "verify", text(&copy)])["replayed_index"], 3);
+    assert_eq!(
+        run_json(&["admin", "backup", "list", text(&copy)])[0]["cluster_id"],
+        source.cluster_id.to_string()
+    );
 
     let time = humantime::format_rfc3339_micros(entries(&client, 1).await[0].time.unwrap()).to_string();
     for target in ["--until-index=1".to_owned(), format!("--until-time={time}")] {
@@ -103,12 +107,12 @@ async fn a_saved_copy_restores_to_an_index_or_a_time_or_creates_nothing() {
         ("s3://backups", "--backup-endpoint=http://1.2.3.456", "endpoint: write it as"),
         ("s3://backups", "--backup-region=eu west", "region: write it like"),
     ] {
-        let said = run_failing(&["restore", "--from", from, "--to", text(&to), option]);
+        let said = run_failing(&["admin", "restore", "--from", from, "--to", text(&to), option]);
         assert!(said.contains(message) && !said.contains("secret") && !to.exists(), "{option}: {said}");
     }
-    assert!(run_failing(&["backup", "list", text(&to)]).contains("there is no archive in"));
+    assert!(run_failing(&["admin", "backup", "list", text(&to)]).contains("there is no archive in"));
     let occupied = text(&source.members[0].data_dir);
-    run_failing(&["restore", "--from", text(&copy), "--to", occupied]);
+    run_failing(&["admin", "restore", "--from", text(&copy), "--to", occupied]);
     assert_eq!(read_all(&client).await.len(), 3);
 }
 
@@ -128,8 +132,17 @@ async fn a_remote_client_saves_a_copy_only_with_read_checkpoint_and_raw() {
     member.client().checkpoints().save(last, std::io::Cursor::new(vec![7; 3 << 20])).await.unwrap();
     let endpoint = member.extra[1].replace("--client-listen=", "--endpoint=https://");
     let (token, ca, copy) = (dir.join("token"), dir.join("ca.crt"), dir.join("copy"));
-    let save =
-        ["backup", "save", text(&copy), &endpoint, "--token-file", text(&token), "--ca-file", text(&ca)];
+    let save = [
+        "admin",
+        "backup",
+        "save",
+        text(&copy),
+        &endpoint,
+        "--token-file",
+        text(&token),
+        "--ca-file",
+        text(&ca),
+    ];
     std::fs::write(&token, secured.token("reader")).unwrap();
     assert!(run_failing(&save).contains("checkpoint") && !copy.exists());
     std::fs::write(&token, secured.token("app")).unwrap();
@@ -166,13 +179,13 @@ async fn a_restore_streams_and_starts_over_after_a_kill() {
     };
     let mut member = Member::new(source.dir.path(), "restored");
     let dir = member.data_dir.clone();
-    let arguments = ["restore", "--from", text(bucket.path()), "--to", text(&dir)];
+    let arguments = ["admin", "restore", "--from", text(bucket.path()), "--to", text(&dir)];
     let mut killed = limited(&arguments);
     let second_segment = dir.join("successor/log/segment-0000000002.redb");
     until("the restore is in the middle", || async { second_segment.metadata() }).await;
     killed.kill().unwrap();
     assert!(killed.wait().unwrap().signal().is_some(), "it had ended already");
-    assert!(stderr(&command(&["inspect", text(&dir)])).contains("holds no member"));
+    assert!(stderr(&command(&["admin", "inspect", text(&dir)])).contains("holds no member"));
     assert!(limited(&arguments).wait().unwrap().success());
     member.start();
     assert_eq!(member.ready().await.last_index, MEBIBYTES * 256);
@@ -181,11 +194,20 @@ async fn a_restore_streams_and_starts_over_after_a_kill() {
 
     // A recovery from a lost quorum streams, too.
     let recovered = source.dir.path().join("recovered");
-    let recover =
-        ["recover", "--from", text(&dir), "--to", text(&recovered), "--name", "n0", "--undo-erasures"];
+    let recover = [
+        "admin",
+        "recover",
+        "--from",
+        text(&dir),
+        "--to",
+        text(&recovered),
+        "--name",
+        "n0",
+        "--undo-erasures",
+    ];
     let code = run_json(&recover)["approve"].as_str().unwrap().to_owned();
     assert!(limited(&[&recover[..], &["--approve", &code]].concat()).wait().unwrap().success());
-    assert!(command(&["fsck", text(&recovered)]).status.success());
+    assert!(command(&["admin", "fsck", text(&recovered)]).status.success());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -75,7 +75,8 @@ fn export_twice(url: &str, access: &[&str], last: u64) {
     let destination = access.iter().take_while(|word| **word != "--backup-keys-dir");
     let destination = Vec::from_iter(destination.map(|word| word.replace("--backup-", "--to-")));
     let mut arguments =
-        [&["export", "--format=parquet", "--to=s3://backups/lake", "--archive", url], access].concat();
+        [&["admin", "export", "--format=parquet", "--to=s3://backups/lake", "--archive", url], access]
+            .concat();
     arguments.extend(destination.iter().map(String::as_str));
     for files in [1, 0] {
         let report = run_json(&arguments);
@@ -126,18 +127,22 @@ async fn back_up_and_restore(server: &Server, wrong_secret: Option<&str>) {
         vec!["--backup-endpoint", &server.endpoint, "--backup-credentials-dir", text(secrets.path())];
     access.extend(ca.iter().flat_map(|ca| ["--backup-ca-file", text(ca)]));
     let to = cluster.dir.path().join("to");
-    let said = run_failing(&[&["restore", "--from", url, "--to", text(&to)], &access[..]].concat());
+    let said = run_failing(&[&["admin", "restore", "--from", url, "--to", text(&to)], &access[..]].concat());
     assert!(said.contains("is encrypted with key \"first\"") && !to.exists(), "{said}");
     access.extend(["--backup-keys-dir", text(keys.path())]);
-    let is_stopped = || run_json(&[&["backup", "list", url], &access[..]].concat())[0]["stopped"] == true;
+    let is_stopped =
+        || run_json(&[&["admin", "backup", "list", url], &access[..]].concat())[0]["stopped"] == true;
     assert!(!is_stopped());
     assert_eq!(cluster.members[0].terminate(), Some(0));
     assert!(is_stopped());
     assert!(
-        run_failing(&[&["backup", "list", "s3://no-such-bucket"], &access[..]].concat())
+        run_failing(&[&["admin", "backup", "list", "s3://no-such-bucket"], &access[..]].concat())
             .contains("create the bucket")
     );
-    assert_eq!(run_json(&[&["backup", "verify", url], &access[..]].concat())["replayed_index"], last);
+    assert_eq!(
+        run_json(&[&["admin", "backup", "verify", url], &access[..]].concat())["replayed_index"],
+        last
+    );
     export_twice(url, &access, last);
     let restored = restore(url, &access).await;
     assert_eq!(restored.members[0].status().await.last_index, last);

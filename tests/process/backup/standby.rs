@@ -40,7 +40,7 @@ pub(super) async fn reach(
 /// Changes the demotion in favour of a standby, and archives the record.
 pub(super) async fn demote(source: &Member, action: &str, standby: &RestoreRequest) {
     let successor = uuid::Uuid::from_slice(&standby.new_cluster_id).unwrap().to_string();
-    run_json(&["demotion", action, "--successor", &successor, "--data-dir", text(&source.data_dir)]);
+    run_json(&["admin", "demotion", action, "--successor", &successor, "--data-dir", text(&source.data_dir)]);
     flush(source).await;
 }
 

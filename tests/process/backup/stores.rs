@@ -61,7 +61,7 @@ fn only_a_complete_listing_means_that_there_is_no_archive() {
         ("az://b/p", "<EnumerationResults><Blobs/></EnumerationResults>", "whether it is complete"),
     ] {
         let access = ["--backup-endpoint", &serve(page).0, "--backup-credentials-dir", text(secrets.path())];
-        let error = run_failing(&[&["backup", "list", url], &access[..]].concat());
+        let error = run_failing(&[&["admin", "backup", "list", url], &access[..]].concat());
         assert!(error.contains(message), "{page}: {error}");
     }
 }
@@ -71,7 +71,7 @@ async fn uploads_have_a_checksum_unless_it_is_disabled_and_name_the_kms_key() {
     let (cluster, secrets) = (Cluster::start_formed(1).await, credentials("a-secret-key"));
     let upload = |options: &[&str]| {
         let (endpoint, uploads) = serve(EMPTY);
-        let save = ["backup", "save", "s3://b/p", "--socket", text(&cluster.members[0].socket)];
+        let save = ["admin", "backup", "save", "s3://b/p", "--socket", text(&cluster.members[0].socket)];
         let access = ["--backup-endpoint", &endpoint, "--backup-credentials-dir", text(secrets.path())];
         let error = run_failing(&[&save[..], &access, options].concat());
         uploads.try_recv().expect(&error)
@@ -88,7 +88,7 @@ async fn foreign_files_are_skipped_with_a_warning_but_an_unreadable_archive_is_n
     let (cluster, bucket) = (Cluster::start_formed(1).await, tempfile::tempdir().unwrap());
     let (member, url) = (&cluster.members[0], text(bucket.path()));
     append_numbers(&member.client(), 3).await;
-    run_json(&["backup", "save", url, "--socket", text(&member.socket)]);
+    run_json(&["admin", "backup", "save", url, "--socket", text(&member.socket)]);
     let archive = bucket.path().join(cluster.cluster_id.to_string());
     for dir in [bucket.path(), &archive, &archive.join("slots")] {
         for name in [&b"Icon\r"[..], b"latin-\xe4", b"notes.txt"] {
@@ -96,7 +96,7 @@ async fn foreign_files_are_skipped_with_a_warning_but_an_unreadable_archive_is_n
         }
         symlink("loop", dir.join("loop")).unwrap();
     }
-    let verified = command(&["backup", "verify", url]);
+    let verified = command(&["admin", "backup", "verify", url]);
     let warnings = stderr(&verified);
     assert!(verified.status.success(), "{warnings}");
     for name in ["slots/Icon", "slots/latin-", "slots/notes.txt", "slots/loop"] {
@@ -106,5 +106,5 @@ async fn foreign_files_are_skipped_with_a_warning_but_an_unreadable_archive_is_n
     assert_eq!(read_all(&restore(url, &[]).await.members[0].client()).await.len(), 3);
 
     symlink("/not/mounted", bucket.path().join(uuid::Uuid::new_v4().to_string())).unwrap();
-    assert!(run_failing(&["backup", "list", url]).contains("cannot be listed"));
+    assert!(run_failing(&["admin", "backup", "list", url]).contains("cannot be listed"));
 }

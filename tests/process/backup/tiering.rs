@@ -21,7 +21,7 @@ async fn tiered_log(local_bytes: &str, prepare: impl FnMut(&mut Member)) -> (Clu
     seal(&cluster).await;
     seal(&cluster).await;
     let entries = read(&member.client(), None).await;
-    administer(&cluster, &["tiering", "enable", "--local-bytes", local_bytes]).await;
+    administer(&cluster, &["admin", "tiering", "enable", "--local-bytes", local_bytes]).await;
     await_metric(member, "synod_history_unverified_bytes", |bytes| bytes == 0).await;
     flush(member).await;
     (cluster, entries)
@@ -29,8 +29,16 @@ async fn tiered_log(local_bytes: &str, prepare: impl FnMut(&mut Member)) -> (Clu
 
 async fn recover(from: &Member, backup: &Value) -> Cluster {
     Cluster::start_with(1, |new| {
-        let arguments =
-            ["recover", "--from", text(&from.data_dir), "--to", text(&new.data_dir), "--name", &new.name];
+        let arguments = [
+            "admin",
+            "recover",
+            "--from",
+            text(&from.data_dir),
+            "--to",
+            text(&new.data_dir),
+            "--name",
+            &new.name,
+        ];
         let plan = run_json(&arguments);
         assert_eq!(plan["lost_history"], json!([]));
         run_json(&[&arguments[..], &["--approve", plan["approve"].as_str().unwrap()]].concat());
@@ -58,7 +66,7 @@ async fn restored_and_recovered_logs_outlive_the_archive_of_their_parent() {
     let (mut source, entries) = tiered_log("0", |member| prepare(member, &backup)).await;
     let (member, parent) = (&mut source.members[0], source.cluster_id.to_string());
     await_evicted(member, 2).await;
-    run_json(&["backup", "save", text(copy.path()), "--socket", text(&member.socket)]);
+    run_json(&["admin", "backup", "save", text(copy.path()), "--socket", text(&member.socket)]);
     let whole = restore(text(copy.path()), &[]).await;
 
     let standby = Cluster::start_with(1, |new| prepare(new, &backup)).await;
@@ -71,6 +79,7 @@ async fn restored_and_recovered_logs_outlive_the_archive_of_their_parent() {
     let restored = Cluster::start_with(1, |new| {
         let (to, name) = (text(&new.data_dir), &new.name);
         run_json(&[
+            "admin",
             "restore",
             "--tiered",
             "--from",
@@ -125,7 +134,7 @@ async fn no_change_of_the_backup_loses_evicted_entries() {
     assert!(read(&member.client(), None).await == entries);
 
     configure(member, &settings(text(other.path())));
-    administer(&cluster, &["tiering", "disable"]).await;
+    administer(&cluster, &["admin", "tiering", "disable"]).await;
     archived(&cluster.members[0], 2).await;
     drop(bucket);
     for log in [restore(text(other.path()), &[]).await, cluster] {
@@ -147,7 +156,7 @@ async fn lost_object_is_repaired_from_a_volume_or_else_reported_without_stopping
     let (member, object) = (&cluster.members[0], first_object(bucket.path(), &cluster));
     let content = std::fs::read(&object).unwrap();
     std::fs::remove_file(&object).unwrap();
-    administer(&cluster, &["tiering", "enable", "--local-bytes", "0"]).await;
+    administer(&cluster, &["admin", "tiering", "enable", "--local-bytes", "0"]).await;
     await_evicted(member, 2).await;
     assert!(std::fs::read(&object).unwrap() == content);
 
@@ -184,7 +193,10 @@ async fn object_that_is_lost_with_the_cluster_costs_only_its_entries() {
     assert!(read(&restore(url, &[]).await.members[0].client(), None).await == entries);
     lose_slots_through(&bucket.path().join(source.cluster_id.to_string()), 1);
     let name = text(&object).rsplit('-').nth(2).unwrap();
-    assert!(run_failing(&["restore", "--from", url, "--to", text(&wrong.path().join("new"))]).contains(name));
+    assert!(
+        run_failing(&["admin", "restore", "--from", url, "--to", text(&wrong.path().join("new"))])
+            .contains(name)
+    );
     let restored = restore(url, &["--abandon-file", name]).await;
     assert!(read(&restored.members[0].client(), None).await == entries[1..]);
 
@@ -245,7 +257,7 @@ async fn clone_deletes_nothing_of_a_stopped_original_until_it_claims_the_archive
         member.client().append(vec![0; 40_000]).await.unwrap();
         flush(member).await;
         assert!(only_copy.exists());
-        let expired = run_json(&["backup", "prune", text(bucket.path()), "--keep=3s", "--dry-run"]);
+        let expired = run_json(&["admin", "backup", "prune", text(bucket.path()), "--keep=3s", "--dry-run"]);
         if expired.to_string().contains(name) { Ok(()) } else { Err(expired) }
     })
     .await;
@@ -253,6 +265,6 @@ async fn clone_deletes_nothing_of_a_stopped_original_until_it_claims_the_archive
     backup_until(member, "the clone is reported", is_reported).await;
     assert!(only_copy.exists());
 
-    run_json(&["backup", "claim", "--data-dir", text(&member.data_dir)]);
+    run_json(&["admin", "backup", "claim", "--data-dir", text(&member.data_dir)]);
     backup_until(member, "the object expires", |state| !is_reported(state) && !only_copy.exists()).await;
 }

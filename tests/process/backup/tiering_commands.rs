@@ -1,4 +1,4 @@
-//! `synod tiering`, its status, and giving up a file that the archive has lost.
+//! `synod admin tiering`, its status, and giving up a file that the archive has lost.
 
 use super::*;
 use crate::history::{administer, seal};
@@ -16,8 +16,8 @@ async fn tiering_until(member: &Member, what: &str, holds: impl Fn(&Value) -> bo
 async fn tiering_needs_a_backup() {
     let cluster = Cluster::start_formed(1).await;
     let dir = text(&cluster.members[0].data_dir);
-    assert!(stderr(&command(&["tiering", "enable", "--data-dir", dir])).contains("needs a backup"));
-    assert_eq!(run_json(&["tiering", "disable", "--data-dir", dir])["enabled"], false);
+    assert!(stderr(&command(&["admin", "tiering", "enable", "--data-dir", dir])).contains("needs a backup"));
+    assert_eq!(run_json(&["admin", "tiering", "disable", "--data-dir", dir])["enabled"], false);
     assert_eq!(command(&["dev", "--tiered"]).status.code(), Some(2));
 }
 
@@ -28,7 +28,7 @@ async fn evicted_file_is_abandoned_only_when_no_copy_can_exist() {
     let mut cluster = start(3, &settings(text(bucket.path()))).await;
     administer(&cluster, &["admin", "settings", "--seal-bytes=32768"]).await;
     seal(&cluster).await;
-    administer(&cluster, &["tiering", "enable", "--local-bytes=0"]).await;
+    administer(&cluster, &["admin", "tiering", "enable", "--local-bytes=0"]).await;
     for member in &cluster.members {
         let status = tiering_until(member, "the file is evicted", |status| status["local_files"] == 0).await;
         assert!(status["remote_files"] == 1 && status["depends_on_archive"] == true, "{status}");
@@ -49,7 +49,7 @@ async fn evicted_file_is_abandoned_only_when_no_copy_can_exist() {
     lose_slots_through(&bucket.path().join(cluster.cluster_id.to_string()), 1);
     std::fs::remove_dir_all(bucket.path().join(cluster.cluster_id.to_string()).join("history")).unwrap();
     assert!(stderr(&abandon()).contains("start that member"));
-    assert!(!command(&["read", "1", "--timeout=1s", "--socket", text(&member.socket)]).status.success());
+    assert!(!command(&["read", "--timeout=1s", "--socket", text(&member.socket)]).status.success());
     let status =
         tiering_until(member, "the loss is reported", |status| status["damaged_files"] != json!([])).await;
     assert_eq!(status["damaged_files"], json!([{"name": name, "first_index": 1, "last_index": 1}]));

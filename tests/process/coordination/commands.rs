@@ -27,22 +27,26 @@ fn run(member: &Member, arguments: &[&str], code: i32) -> String {
 async fn command_runs_only_while_it_has_the_lock() {
     let cluster = Cluster::start_formed(1).await;
     let member = &cluster.members[0];
-    assert_eq!(run(member, &["lock", "l", "--", "sh", "-c", "echo $SYNOD_LOCK_TOKEN; exit 7"], 7), "1\n");
-    run(member, &["lock", "l", "--wait=0", "--", "/nowhere"], 1);
-    assert_eq!(run(member, &["lock", "--list"], 0), "");
+    assert_eq!(
+        run(member, &["lock", "run", "l", "--", "sh", "-c", "echo $SYNOD_LOCK_TOKEN; exit 7"], 7),
+        "1\n"
+    );
+    run(member, &["lock", "run", "l", "--wait=0", "--", "/nowhere"], 1);
+    assert_eq!(run(member, &["lock", "list"], 0), "");
     for (signal, code) in [(Some(Signal::TERM), Some(143)), (None, Some(1)), (Some(Signal::KILL), None)] {
         let script = "(trap '' TERM; echo $SYNOD_LOCK_TOKEN; sleep 60; echo survived) & wait";
-        let mut child = synod(member, &["lock", "l", "--ttl=5s", "--value=me", "--", "sh", "-c", script])
-            // The kernel suspends no process of an orphaned group.
-            .process_group(0)
-            .spawn()
-            .unwrap();
+        let mut child =
+            synod(member, &["lock", "run", "l", "--ttl=5s", "--value=me", "--", "sh", "-c", script])
+                // The kernel suspends no process of an orphaned group.
+                .process_group(0)
+                .spawn()
+                .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
         let token = lines.next().unwrap().unwrap().parse().unwrap();
         assert_eq!(run(member, &["lock", "list"], 0), format!("l\t{token}\t0\tme\n"));
         assert_eq!(run(member, &["lock", "list", "--prefix=m"], 0), "");
-        assert_eq!(run(member, &["lock", "l"], 0), format!("l\t{token}\t0\tme\n"));
-        assert_eq!(run(member, &["lock", "l", "--wait=0", "--", "echo", "ran"], 1), "");
+        assert_eq!(run(member, &["lock", "get", "l"], 0), format!("l\t{token}\t0\tme\n"));
+        assert_eq!(run(member, &["lock", "run", "l", "--wait=0", "--", "echo", "ran"], 1), "");
         run(member, &["append", &format!("--lock=l={token}"), "current"], 0);
         run(member, &["append", "--lock=l=1", "former"], 1);
         // If Ctrl-Z suspended it, it would end neither the command nor itself.

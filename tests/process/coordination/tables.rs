@@ -85,7 +85,7 @@ async fn rows_locks_and_schedules_outlast_retention_and_purges() {
     await_tick(&client, "ticks").await;
     client.stream("ticks").delete(None).await.unwrap();
     seal(&cluster).await;
-    administer(&cluster, &["purge", "--timeout=60s"]).await;
+    administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;
     until("the default retention applies", || async { unruled.get("a").await.err().ok_or("it does not") })
         .await;
     cluster.members[0].kill();

@@ -28,7 +28,7 @@ async fn start(members: usize) -> (Cluster, Client) {
 }
 
 fn purge(member: &Member) {
-    administer(member, &["purge", "--timeout=60s"]);
+    administer(member, &["admin", "purge", "--timeout=60s"]);
 }
 
 async fn append(client: &Client, event_type: &str, tags: &[&str]) -> u64 {

@@ -68,7 +68,7 @@ async fn only_reads_that_no_rule_covers_are_compacted() {
     let rules =
         json!({"rules": [{"category": "order", "keep": "forever"}], "maxEntries": 2, "gracePeriod": "0s"});
     std::fs::write(&file, rules.to_string()).unwrap();
-    administer(member, &["retention", "set", file.to_str().unwrap(), "--yes"]);
+    administer(member, &["admin", "retention", "set", file.to_str().unwrap(), "--yes"]);
     append(&client, "paid", &["order:1"]).await;
     append(&client, "said", &["chat:1"]).await;
     until("the default retention removes an entry", || async {

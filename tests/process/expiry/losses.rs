@@ -78,11 +78,11 @@ async fn every_reader_of_an_abandoned_file_fails_until_the_loss_is_accepted() {
     ];
     assert!(errors.iter().all(|error| error.reason == Reason::Compacted), "{errors:?}");
     assert_eq!(rejection(log.client.stream("account:2").append("again", 0).await), Reason::Compacted.into());
-    assert!(stderr(&log.try_run("export --format parquet --to lake")).contains("COMPACTED"));
-    log.run("export --format parquet --to partial --retained-only");
+    assert!(stderr(&log.try_run("admin export --format parquet --to lake")).contains("COMPACTED"));
+    log.run("admin export --format parquet --to partial --retained-only");
 
     log.run("admin accept-loss --lost-files");
     assert_eq!(log.load("account:1").await, [later]);
     assert_eq!(claim_one(&queue).await.entry.index, later);
-    log.run("export --format parquet --to lake");
+    log.run("admin export --format parquet --to lake");
 }

@@ -57,13 +57,13 @@ impl Log {
     fn set_retention(&self, retention: &str) {
         std::fs::write(self.cluster.directory().join("rules"), format!("{{gracePeriod: 0s, {retention}}}"))
             .unwrap();
-        self.run("retention set rules --yes");
+        self.run("admin retention set rules --yes");
     }
 
     /// Seals the log, and removes from the files what was deleted.
     async fn purge(&self) {
         self.client.stream("unrelated:1").delete(None).await.unwrap();
-        self.run("purge --timeout=60s");
+        self.run("admin purge --timeout=60s");
     }
 
     /// Appends an entry whose payload is its type.

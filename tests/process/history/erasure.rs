@@ -128,7 +128,7 @@ async fn erasure_reaches_evicted_files() {
     assert!(files_with(&tables, CONTROL).is_empty() && !files_with(&tables, SECRET).is_empty());
 
     client.stream(&tag).erase(None).await.unwrap();
-    administer(&cluster, &["purge", "--timeout=60s"]).await;
+    administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;
     until("no file has the secret", || async {
         let found = files_with(cluster.dir.path(), SECRET);
         if found.is_empty() { Ok(()) } else { Err(found) }

@@ -154,7 +154,7 @@ async fn run_faults(is_tiered: bool) {
     let archive = archive_dir(&cluster.members[0]);
     let restored = Cluster::start_with(1, |member| {
         let [from, to] = [&archive, &member.data_dir].map(|path| path.to_str().unwrap());
-        let output = command(&["restore", "--from", from, "--to", to, "--name", &member.name]);
+        let output = command(&["admin", "restore", "--from", from, "--to", to, "--name", &member.name]);
         assert!(output.status.success(), "{}", stderr(&output));
     })
     .await;

@@ -70,7 +70,7 @@ async fn lookups_skip_files_and_survive_damage_and_a_purge() {
     // A run lists the digests of the files whose terms it has.
     let mut digests = history_files(member);
     client.stream("order:7").erase(None).await.unwrap();
-    administer(&cluster, &["purge", "--timeout=60s"]).await;
+    administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;
     let member = &cluster.members[0];
     digests.retain(|path| !path.exists());
     let replaced = hex::decode(digests[0].file_name().unwrap().as_encoded_bytes()).unwrap();
@@ -128,7 +128,7 @@ async fn listings_scan_no_entries_and_survive_damage_and_a_purge() {
     until("the run is replaced", || async { files_with(&folder, SECRET).pop_first().ok_or(()) }).await;
 
     client.stream(&secret).erase(None).await.unwrap();
-    administer(&cluster, &["purge", "--timeout=60s"]).await;
+    administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;
     assert!(files_with(&folder, SECRET).is_empty());
     assert_eq!(list(&cluster.members[0]).await, 0);
 }

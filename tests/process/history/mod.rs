@@ -50,7 +50,8 @@ pub(crate) async fn administer(cluster: &Cluster, arguments: &[&str]) {
 pub(crate) async fn set_retention(cluster: &Cluster, retention: Value) {
     let file = cluster.dir.path().join("retention.json");
     std::fs::write(&file, retention.to_string()).unwrap();
-    administer(cluster, &["retention", "set", file.to_str().unwrap(), "--yes", "--allow-immediate"]).await;
+    administer(cluster, &["admin", "retention", "set", file.to_str().unwrap(), "--yes", "--allow-immediate"])
+        .await;
 }
 
 /// Forms a cluster that seals every 32 KiB.

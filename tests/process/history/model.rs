@@ -217,7 +217,7 @@ async fn loads_versions_tables_and_watches_equal_the_model() {
         }
         match round % 4 {
             0 => tiering::evict(&run.cluster).await,
-            1 => administer(&run.cluster, &["purge", "--timeout=60s"]).await,
+            1 => administer(&run.cluster, &["admin", "purge", "--timeout=60s"]).await,
             _ => {}
         }
         run.check(&run.client).await;
@@ -244,7 +244,7 @@ async fn loads_versions_tables_and_watches_equal_the_model() {
     let archive = archive_dir(&run.cluster.members[0]);
     let restored = Cluster::start_with(1, |member| {
         let [from, to] = [&archive, &member.data_dir].map(|path| path.to_str().unwrap());
-        let output = command(&["restore", "--from", from, "--to", to, "--name", &member.name]);
+        let output = command(&["admin", "restore", "--from", from, "--to", to, "--name", &member.name]);
         assert!(output.status.success(), "{}", stderr(&output));
     })
     .await;

@@ -44,7 +44,7 @@ async fn erasure_and_expiry_free_a_full_disk() {
         .await;
         if round == "erased:1" {
             client.stream(round).erase(None).await.unwrap();
-            administer(&cluster, &["purge", "--timeout=60s"]).await;
+            administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;
         } else {
             let rules = json!([{"category": "expired", "maxAge": "1s"}]);
             set_retention(&cluster, json!({"rules": rules, "gracePeriod": "0s"})).await;

@@ -32,7 +32,7 @@ fn add_hanging_backup(member: &mut Member) {
 }
 
 pub(super) async fn enable(cluster: &Cluster) {
-    administer(cluster, &["tiering", "enable", "--local-bytes=0"]).await;
+    administer(cluster, &["admin", "tiering", "enable", "--local-bytes=0"]).await;
 }
 
 /// Seals the log, and waits until no member has the data of any file.
@@ -278,12 +278,12 @@ async fn members_fetch_only_tables_until_a_recall() {
 
     let stopped = &mut cluster.members[0];
     assert_eq!(stopped.terminate(), Some(0));
-    let fsck = command(&["fsck", stopped.data_dir.to_str().unwrap()]);
+    let fsck = command(&["admin", "fsck", stopped.data_dir.to_str().unwrap()]);
     assert!(fsck.status.success() && String::from_utf8_lossy(&fsck.stdout).contains("only their tables"));
     stopped.start();
     stopped.ready().await;
 
-    administer(&cluster, &["tiering", "disable"]).await;
+    administer(&cluster, &["admin", "tiering", "disable"]).await;
     for member in &cluster.members {
         await_metric(member, "synod_history_local_bytes", |bytes| bytes > 900_000).await;
         await_metric(member, "synod_history_files_evicted", |evicted| evicted == 0).await;
@@ -311,13 +311,13 @@ async fn eviction_frees_a_full_follower_and_a_recall_does_not_fill_it() {
         until("an append", || client.append(random_bytes(1_000_000))).await;
     }
     await_metric(small, "synod_disk_full", |is_full| is_full == 1).await;
-    administer(&cluster, &["tiering", "enable"]).await;
+    administer(&cluster, &["admin", "tiering", "enable"]).await;
     await_metric(small, "synod_history_remote_bytes", |bytes| bytes > 80 << 20).await;
     assert_eq!(read(&connect(small), None).await.len(), 130);
     await_metric(small, "synod_history_local_bytes", |bytes| bytes < 16 << 20).await;
     await_metric(small, "synod_disk_full", |is_full| is_full == 0).await;
 
-    administer(&cluster, &["tiering", "disable"]).await;
+    administer(&cluster, &["admin", "tiering", "disable"]).await;
     let said = || std::fs::read_to_string(small.log_file.as_ref().unwrap()).unwrap();
     until("the recall is refused", || async {
         said().contains("cannot be recalled").then_some(()).ok_or(())

@@ -132,7 +132,7 @@ impl Workload {
             if (expired, configs) == (0, models.len()) { Ok(()) } else { Err((expired, configs)) }
         })
         .await;
-        administer(cluster, &["purge", "--timeout=60s"]).await;
+        administer(cluster, &["admin", "purge", "--timeout=60s"]).await;
         models
     }
 }

@@ -15,7 +15,7 @@ async fn pages_of_a_stream_restart_only_if_it_has_ended() {
         curl_ok(socket, path, &["-d", "old"]).await;
     }
     curl_ok(socket, "/v1/streams/user:1?erase=true", &DELETE).await;
-    administer(&cluster, &["purge", "--timeout=60s"]).await;
+    administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;
     let first = get("").await;
     let continuation = format!("position={}", first["position"].as_str().unwrap());
     assert_eq!(get(&continuation).await["entries"][0]["index"], 2);
@@ -31,7 +31,7 @@ async fn pages_of_a_stream_restart_only_if_it_has_ended() {
             );
         }
         assert_eq!(get("").await["entries"][0]["text"], "new");
-        administer(&cluster, &["purge", "--timeout=60s"]).await;
+        administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;
     }
 }
 
@@ -54,7 +54,7 @@ async fn subscription_resumes_only_if_it_has_missed_no_tombstone() {
     }
     let before_deletion = after_first_event().await;
     curl_ok(socket, "/v1/streams/cart:1", &DELETE).await;
-    administer(&cluster, &["purge", "--timeout=60s"]).await;
+    administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;
     assert!(follow(&["-H", &before_deletion]).await.contains("COMPACTED"));
     assert!(follow(&["-H", &after_first_event().await]).await.contains("event: end"));
 }

@@ -44,10 +44,12 @@ async fn events_name_the_client_and_the_result_but_no_payload_or_token() {
         drop(secured.log().append(with_token(&token, entry("secret"))).await);
     }
     register(&secured).await;
-    for arguments in
-        [["queue", "create", "q"], ["queue", "delete", "q"], ["consumers", "remove", "app/mailer"]]
-    {
-        synod(&arguments);
+    for arguments in [
+        &["queue", "create", "q", "--all-entries"][..],
+        &["queue", "delete", "q"],
+        &["consumer", "delete", "app/mailer"],
+    ] {
+        synod(arguments);
     }
     member.admin(&["settings", "--retain-age=1h"]);
     member.admin(&["settings", "--session-rows=999999999"]);
@@ -71,8 +73,8 @@ async fn events_name_the_client_and_the_result_but_no_payload_or_token() {
     assert!(!all.contains("secret") && !all.contains("eyJ"), "{all}");
 
     synod(&["append", "own"]);
-    assert_eq!(synod(&["tail", "--show-grant"]), "1\tapp\tsecret\n2\t(local)\town\n");
-    assert!(synod(&["read", "1", "1", "-o", "json"]).contains(r#""grant":"app""#));
+    assert_eq!(synod(&["read", "--show-grant"]), "1\tapp\t-\t-\tsecret\n2\t(local)\t-\t-\town\n");
+    assert!(synod(&["read", "--to=1", "-o", "json"]).contains(r#""grant":"app""#));
 }
 
 #[tokio::test(flavor = "multi_thread")]

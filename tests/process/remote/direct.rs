@@ -28,9 +28,9 @@ async fn commands_use_an_endpoint() {
     let socket = secured.cluster.members[0].socket.to_str().unwrap();
     for (arguments, code, expected) in [
         (&["append", "hello"][..], 0, "1"),
-        (&["read", "1"], 1, "PERMISSION_DENIED"),
-        (&["read", "1", "--socket", socket], 0, "hello"),
-        (&["read", "1", "--endpoint", &format!("unix://{socket}")], 0, "hello"),
+        (&["read"], 1, "PERMISSION_DENIED"),
+        (&["read", "--socket", socket], 0, "hello"),
+        (&["read", "--endpoint", &format!("unix://{socket}")], 0, "hello"),
         (
             &["status", "--endpoint", "https://127.0.0.1:1"],
             4,

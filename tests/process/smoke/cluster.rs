@@ -213,7 +213,7 @@ async fn leadership_is_transferred() {
     assert!(output.status.success(), "{}", stderr(&output));
     assert_eq!(cluster.leader().await, target);
     let dir = cluster.members[target].data_dir.to_str().unwrap();
-    let output = crate::common::command(&["prestop", "--data-dir", dir]);
+    let output = crate::common::command(&["admin", "prestop", "--data-dir", dir]);
     assert!(output.status.success() && stderr(&output).contains("does not lead"), "{}", stderr(&output));
     assert_ne!(cluster.leader().await, target);
 }

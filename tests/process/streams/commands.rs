@@ -82,24 +82,31 @@ async fn streams_are_appended_read_and_exported() {
     assert!(lines.wait().unwrap().success());
     run(member, "append plain");
     for (words, printed) in [
-        ("read --type opened", "1\tone\n2\ttwo\n"),
-        ("read --stream a --stream b --type opened --tag eu", "1\tone\n"),
-        ("read 2 3 --stream a", "3\tline\n"),
+        ("read --type opened", "1\topened\ta,eu\tone\n2\topened\tb\ttwo\n"),
+        ("read --stream a --stream b --type opened --tag eu", "1\topened\ta,eu\tone\n"),
+        ("read --from 2 --to 3 --stream a", "3\t-\ta\tline\n"),
         ("read --stream none", ""),
-        ("tail -n 2 --stream a", "5001\tline\n5002\tline\n"),
-        ("tail -n 0 --stream a", ""),
-        ("tail --stream b", "2\topened\ttwo\n"),
-        ("tail --since 1h --tag eu", "1\tone\n"),
+        ("read --last 2 --stream a", "5001\t-\ta\tline\n5002\t-\ta\tline\n"),
+        ("read --last 0 --stream a", ""),
+        ("read --last 10 --stream b", "2\topened\tb\ttwo\n"),
+        ("read --since 1h --tag eu", "1\topened\ta,eu\tone\n"),
     ] {
         assert_eq!(run(member, words), printed, "{words}");
     }
-    for words in ["read", "append --stream= x", "read --tag="] {
+    for words in [
+        "queue create q",
+        "queue create q --all-entries --type t",
+        "read --from 1 --last 1",
+        "append --stream= x",
+        "read --tag=",
+    ] {
         assert_eq!(synod(member, words).output().unwrap().status.code(), Some(2), "{words}");
     }
     let first = run_json(member, "read --tag eu");
     assert_eq!((&first["type"], &first["tags"]), (&json!("opened"), &json!(["a", "eu"])));
     assert_eq!(member.terminate(), Some(0));
-    let exported = String::from_utf8(command(&["export", member.data_dir.to_str().unwrap()]).stdout).unwrap();
+    let exported =
+        String::from_utf8(command(&["admin", "export", member.data_dir.to_str().unwrap()]).stdout).unwrap();
     assert_eq!(serde_json::from_str::<Value>(exported.lines().next().unwrap()).unwrap(), first);
 }
 
@@ -110,7 +117,7 @@ async fn consumer_with_a_filter_passes_other_entries() {
     let (member, client) = (&cluster.members[0], connect(&cluster.members[0]));
     run(member, "append --stream a --tag eu --type paid one");
     let script = r#"echo $SYNOD_ENTRY_INDEX $SYNOD_ENTRY_TYPE $SYNOD_ENTRY_TAGS "$(cat)" >> seen"#;
-    let _subscriber = Background::start(member, "subscribe --consumer mail --stream a", script);
+    let _subscriber = Background::start(member, "consumer subscribe mail --stream a", script);
     for words in ["append other", "append --stream a two", "append other other"] {
         run(member, words);
     }
@@ -160,7 +167,7 @@ async fn exit_code_of_a_command_settles_its_job() {
 async fn worker_is_killed_mistyped_and_stopped() {
     let cluster = Cluster::start_formed(1).await;
     let (member, queue) = (&cluster.members[0], connect(&cluster.members[0]).queue("jobs"));
-    run(member, "queue create jobs --lease 2s --backoff 1ms");
+    run(member, "queue create jobs --all-entries --lease 2s --backoff 1ms");
     run(member, "append slow");
     let script =
         "echo $SYNOD_JOB_ATTEMPT >> attempts; until [ -e done ] || [ ! -e attempts ]; do sleep 0.1; done";
@@ -191,7 +198,7 @@ async fn worker_is_killed_mistyped_and_stopped() {
 async fn lost_lease_kills_the_children_of_the_command() {
     let cluster = Cluster::start_formed(1).await;
     let (member, queue) = (&cluster.members[0], connect(&cluster.members[0]).queue("jobs"));
-    run(member, "queue create jobs --lease 1s --max-attempts 2");
+    run(member, "queue create jobs --all-entries --lease 1s --max-attempts 2");
     run(member, "append slow");
     let worker =
         Background::start(member, "queue work jobs", "sleep 300 & echo $! > pid; echo yes > started; wait");
@@ -209,7 +216,7 @@ async fn command_ends_when_its_worker_is_killed_or_cut_off() {
     let member = &cluster.members[0];
     run(member, "append slow");
     for fault in ["killed", "cut-off"] {
-        run(member, &format!("queue create {fault} --lease 2s"));
+        run(member, &format!("queue create {fault} --all-entries --lease 2s"));
         let script = format!("cat > input; sleep 300 & echo $! > pid; echo yes > {fault}; wait");
         let mut worker = Background::start(member, &format!("queue work {fault}"), &script);
         await_file(&cluster, fault, "yes\n").await;
@@ -224,7 +231,7 @@ async fn command_ends_when_its_worker_is_killed_or_cut_off() {
 
 #[test]
 fn missing_socket_is_reported_without_a_chain_of_causes() {
-    for words in ["append x", "tail", "queue list"] {
+    for words in ["append x", "read", "queue list"] {
         let output =
             binary().args(words.split(' ')).args(["--socket=/nowhere", "--timeout=500ms"]).output().unwrap();
         assert!(stderr(&output).trim_end().ends_with("--socket or SYNOD_SOCKET"), "{}", stderr(&output));
@@ -250,31 +257,33 @@ async fn retention_is_planned_and_set_and_streams_are_purged() {
     run(member, "append --stream config:a --type set 1 2 3");
     run(member, "append --stream user:1 secret");
     assert_eq!(run(member, "stream delete user:1 --erase --expected 4"), "5\n");
-    assert_eq!(run(member, "tail -n 2"), "3\t3\n5\t\t(tombstone: erase user:1)\n");
-    assert_eq!(run(member, "read 4 4 --show-deleted"), "4\tsecret\n");
+    assert_eq!(run(member, "read -n 2"), "3\tset\tconfig:a\t3\n5\t-\tuser:1\t\t(tombstone: erase)\n");
+    assert_eq!(run(member, "read --from 4 --to 4 --mode raw"), "4\t-\tuser:1\tsecret\n");
     assert_eq!(run_json(member, "stream list")["name"], "config:a");
-    assert_eq!(run(member, "types"), "set\n");
+    assert_eq!(run(member, "stream types"), "set\n");
 
     std::fs::write(cluster.dir.path().join("rules"), "maxAge: 5s").unwrap();
     assert!(
-        stderr(&synod(member, &admin("retention set rules --yes")).output().unwrap())
+        stderr(&synod(member, &admin("admin retention set rules --yes")).output().unwrap())
             .contains("no grace period")
     );
     let rules = json!([{"category": "config", "keepLast": 1}]);
     std::fs::write(cluster.dir.path().join("rules"), json!({"rules": rules, "maxAge": "9d"}).to_string())
         .unwrap();
-    let plan = run_json(member, &admin("retention plan rules"));
+    let plan = run_json(member, &admin("admin retention plan rules"));
     assert_eq!([&plan["by_rule"][0]["entries"], &plan["kept"]["entries"]], [2, 1]);
-    assert!(stderr(&synod(member, &admin("retention set rules")).output().unwrap()).contains("add --yes"));
-    assert_eq!(run_json(member, "retention show")["rules"], json!([]));
-    assert!(run(member, &admin("retention set rules --yes")).contains("the former rules protect"));
-    let shown = run_json(member, "retention show");
+    assert!(
+        stderr(&synod(member, &admin("admin retention set rules")).output().unwrap()).contains("add --yes")
+    );
+    assert_eq!(run_json(member, "admin retention get")["rules"], json!([]));
+    assert!(run(member, &admin("admin retention set rules --yes")).contains("the former rules protect"));
+    let shown = run_json(member, "admin retention get");
     assert_eq!([&shown["rules"], &shown["maxAge"]], [&rules, &json!("9d")]);
 
     assert_eq!(run_json(member, "status")["history"]["purge"]["complete"], false);
-    assert_eq!(run_json(member, &admin("purge --timeout 1m"))["purged_through"], 5);
+    assert_eq!(run_json(member, &admin("admin purge --timeout 1m"))["purged_through"], 5);
     assert_eq!(run_json(member, "status")["history"]["purge"]["complete"], true);
-    assert_eq!(run(member, "read 1 --raw"), "1\n2\n3\n", "the grace period protects them");
+    assert_eq!(run(member, "read --payload-only"), "1\n2\n3\n", "the grace period protects them");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -285,7 +294,7 @@ async fn only_a_lost_history_file_can_be_abandoned() {
     // A purge seals the log.
     run(member, "append lost");
     run(member, "stream delete none");
-    run(member, &format!("purge --timeout 1m --data-dir {}", member.data_dir.display()));
+    run(member, &format!("admin purge --timeout 1m --data-dir {}", member.data_dir.display()));
     let file = std::fs::read_dir(member.data_dir.join("history"))
         .unwrap()
         .map(Result::unwrap)
@@ -305,8 +314,8 @@ async fn only_a_lost_history_file_can_be_abandoned() {
         output.status.success().then_some(()).ok_or(stderr(&output))
     })
     .await;
-    assert!(stderr(&synod(member, "read 1").output().unwrap()).contains("COMPACTED"));
-    assert_eq!(run(member, "read 1 --retained-only"), "3\tlater\n");
+    assert!(stderr(&synod(member, "read").output().unwrap()).contains("COMPACTED"));
+    assert_eq!(run(member, "read --retained-only"), "3\t-\t-\tlater\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -122,7 +122,7 @@ async fn timers_and_cancellations_outlive_retention_but_not_erasure() {
     assert_eq!(queue.cancel(&[2]).await.unwrap(), 1);
     seal(&cluster).await;
     client.stream("user:erased").erase(None).await.unwrap();
-    administer(&cluster, &["purge"]).await;
+    administer(&cluster, &["admin", "purge"]).await;
     restart_all(&mut cluster).await;
     queue.resume().await.unwrap();
     assert_eq!(claim_one(&queue).await.entry.index, 4);

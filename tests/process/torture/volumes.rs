@@ -48,8 +48,14 @@ fn inspect(dir: &Path) -> Inspection {
     // Read a copy, because a process that was stopped under load may not have closed the original.
     let aside = tempfile::tempdir().unwrap();
     let copy = aside.path().join("copy");
-    let output =
-        binary().arg("inspect").arg(dir).arg("--copy-to").arg(copy).args(["-o", "json"]).output().unwrap();
+    let output = binary()
+        .args(["admin", "inspect"])
+        .arg(dir)
+        .arg("--copy-to")
+        .arg(copy)
+        .args(["-o", "json"])
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{}", stderr(&output));
     let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();

@@ -29,7 +29,7 @@ async fn assert_recorded_state(dir: &Path, name: &str) {
     assert_eq!(state, std::fs::read_to_string(dir.join("state.txt")).unwrap());
     member.client().append("after the upgrade").await.unwrap();
     assert_eq!(member.terminate(), Some(0));
-    run(binary().arg("fsck").arg(&member.data_dir));
+    run(binary().args(["admin", "fsck"]).arg(&member.data_dir));
 }
 
 #[tokio::test]
@@ -42,7 +42,8 @@ async fn starts_on_a_data_directory_of_the_baseline() {
 #[ignore = "suite: upgrade"]
 async fn restores_an_archive_of_the_baseline() {
     let dir = record("record");
-    let arguments = ["restore", "--from", "archive", "--backup-keys-dir", "keys", "--to", "restored"];
+    let arguments =
+        ["admin", "restore", "--from", "archive", "--backup-keys-dir", "keys", "--to", "restored"];
     run(binary().args(arguments).current_dir(dir.path()));
     assert_recorded_state(dir.path(), "restored").await;
 }

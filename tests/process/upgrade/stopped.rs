@@ -82,6 +82,6 @@ async fn continues_a_stopped_log_with_every_feature() {
     }
     for member in &mut cluster.members {
         assert_eq!(member.terminate(), Some(0));
-        run(binary().arg("fsck").arg(&member.data_dir));
+        run(binary().args(["admin", "fsck"]).arg(&member.data_dir));
     }
 }

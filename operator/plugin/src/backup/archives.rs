@@ -1,4 +1,4 @@
-//! `kubectl synod archives`: runs `synod backup list` where the store and its Secrets can be reached.
+//! `kubectl synod admin archives`: runs `synod admin backup list` where the store and its Secrets can be reached.
 
 use std::time::Duration;
 
@@ -148,7 +148,8 @@ fn list_command(location: &ArchiveLocation, format: &str) -> Vec<String> {
         ("credentials-dir", location.path(SecretPurpose::Credentials)),
         ("keys-dir", location.path(SecretPurpose::Keys)),
     ];
-    let mut command = ["backup", "list", &location.to_string(), "-o", format].map(str::to_owned).to_vec();
+    let mut command =
+        ["admin", "backup", "list", &location.to_string(), "-o", format].map(str::to_owned).to_vec();
     command
         .extend(options.into_iter().filter_map(|(name, value)| Some(format!("--backup-{name}={}", value?))));
     command

@@ -1,4 +1,4 @@
-//! `kubectl synod restore --in-place`: restores a log that has lost all its volumes, under its own name.
+//! `kubectl synod admin restore --in-place`: restores a log that has lost all its volumes, under its own name.
 
 use serde_json::Value;
 
@@ -24,14 +24,14 @@ pub(super) fn run(cluster: &Cluster, choices: &Value, force: bool) -> Result<(),
                 "nothing is restored over a volume that may have the log: {}.\nIf {name} has lost its quorum, run `{}`. Delete a \
                  PVC and its pod only if its data is lost or unwanted. To restore beside {name}, use --to",
                 holders.join("; "),
-                cluster.command("recover")
+                cluster.command("admin recover")
             ));
         }
         cluster.recreate(&object, choices)?;
     } else if object["status"]["restore"]["mode"] == "Standby" {
         return reject(format!(
             "{name} is a standby, and has lost no log: see `{}`",
-            cluster.command("promote")
+            cluster.command("admin promote")
         ));
     }
     // Also after a recreation, in which a GitOps controller may have been faster.

@@ -16,7 +16,7 @@ pub(super) enum Phase {
     Forced,
 }
 
-/// The output of `synod demotion`.
+/// The output of `synod admin demotion`.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(rename_all(serialize = "camelCase"))]
 pub(super) struct Demotion {
@@ -61,12 +61,12 @@ impl Member {
 
     /// Uploads every acknowledged entry. Returns the last archived index.
     pub(super) fn flush(&self) -> Result<u64, PluginError> {
-        Ok(u64::deserialize(&self.run(&["backup", "flush"])?["last_index"])?)
+        Ok(u64::deserialize(&self.run(&["admin", "backup", "flush"])?["last_index"])?)
     }
 
-    /// Runs `synod demotion` with these arguments.
+    /// Runs `synod admin demotion` with these arguments.
     pub(super) fn demotion(&self, arguments: &[&str]) -> Result<Demotion, PluginError> {
-        Ok(serde_json::from_value(self.run(&[&["demotion"], arguments].concat())?)?)
+        Ok(serde_json::from_value(self.run(&[&["admin", "demotion"], arguments].concat())?)?)
     }
 
     /// Runs an idempotent command. If this pod has stopped meanwhile, another member of the log runs it.

@@ -1,4 +1,4 @@
-//! `kubectl synod promote`: an unplanned failover, to a standby or to a restore that waits for its source.
+//! `kubectl synod admin promote`: an unplanned failover, to a standby or to a restore that waits for its source.
 
 use clap::Args;
 use serde_json::Value;
@@ -64,7 +64,7 @@ impl Promote {
             if !self.force {
                 return reject(format!(
                     "nothing is changed. To take over: {} --force",
-                    cluster.command("promote")
+                    cluster.command("admin promote")
                 ));
             }
             source.iter().try_for_each(|source| drain(source, successor))?;
@@ -128,7 +128,7 @@ fn drain(source: &Member, successor: &str) -> Result<(), PluginError> {
         Some(Phase::Prepared) => {
             return reject(format!(
                 "{name} is switching over to another standby: first run `{} --abort`",
-                cluster.command("switchover")
+                cluster.command("admin switchover")
             ));
         }
         Some(_) => eprintln!(
@@ -175,7 +175,7 @@ fn describe_risks(object: &Value, reachable_source: Option<&Cluster>, has_source
     let is_encrypted =
         from["encryption"].is_object() || from["url"].is_null() && spec["backup"]["encryption"].is_object();
     lines.push(match reachable_source {
-        Some(source) => format!("The source {} runs, and will be demoted. `kubectl synod switchover` would be sure to lose nothing.", source.name),
+        Some(source) => format!("The source {} runs, and will be demoted. `kubectl synod admin switchover` would be sure to lose nothing.", source.name),
         None if has_source_object => "The source is not reachable. Its operator will demote it when it returns.".into(),
         None if is_encrypted => "The source is not reachable. If it runs, it accepts appends until it finds the marker in its archive.".into(),
         None => "warning: the source is not reachable, and will NOT be stopped, because its archive is not encrypted. If it runs, \

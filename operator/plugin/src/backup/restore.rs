@@ -1,4 +1,4 @@
-//! `kubectl synod restore`: writes `spec.restoreFrom`, and prints the operator's progress.
+//! `kubectl synod admin restore`: writes `spec.restoreFrom`, and prints the operator's progress.
 
 use clap::Args;
 use k8s_openapi::jiff::Timestamp;
@@ -32,7 +32,7 @@ pub(crate) struct Restore {
     #[arg(long, conflicts_with = "to")]
     force: bool,
 
-    /// Restore this log, of those that `kubectl synod archives` lists
+    /// Restore this log, of those that `kubectl synod admin archives` lists
     #[arg(long, value_name = "UUID", value_parser = parse_cluster_id)]
     cluster_id: Option<ClusterId>,
 
@@ -48,7 +48,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "INDEX", conflicts_with = "standby")]
     until_index: Option<u64>,
 
-    /// Keep following the archive, until `kubectl synod switchover` or `promote`
+    /// Keep following the archive, until `kubectl synod admin switchover` or `promote`
     #[arg(long)]
     standby: bool,
 
@@ -190,8 +190,10 @@ mod tests {
     use synod_operator::validate::validate;
 
     fn manifest(flags: &[&str]) -> Result<Value, String> {
-        let arguments = Arguments::parse_from([&["kubectl synod", "restore", "shop"], flags].concat());
-        let Command::Restore(restore) = arguments.command else { panic!("{flags:?}") };
+        let arguments =
+            Arguments::parse_from([&["kubectl synod", "admin", "restore", "shop"], flags].concat());
+        let Command::Admin(command) = arguments.command else { panic!("{flags:?}") };
+        let crate::AdminCommand::Restore(restore) = *command else { panic!("{flags:?}") };
         let pod = json!({ "serviceAccountName": "shop", "containers": [{ "name": "web" }] });
         let source = json!({
             "metadata": { "name": "shop", "namespace": "prod" },

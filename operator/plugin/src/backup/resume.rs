@@ -1,4 +1,4 @@
-//! `kubectl synod resume`: lets a demoted log accept appends again.
+//! `kubectl synod admin resume`: lets a demoted log accept appends again.
 
 use clap::Args;
 use serde_json::json;
@@ -29,7 +29,7 @@ impl Resume {
             Some(Phase::Committed) if !self.force => {
                 return reject(format!(
                     "{name} has switched over to the log {successor}, and lacks what was appended there. To go back without a \
-                     loss, run `kubectl synod switchover` from that cluster with --to {name}. If it is deleted, add --force"
+                     loss, run `kubectl synod admin switchover` from that cluster with --to {name}. If it is deleted, add --force"
                 ));
             }
             Some(_) => member.demotion(&["resume", "--successor", successor])?,

@@ -1,4 +1,4 @@
-//! `kubectl synod backup`: shows what can be restored, or uploads the newest entries at once.
+//! `kubectl synod admin backup`: shows what can be restored, or uploads the newest entries at once.
 
 use clap::Args;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
@@ -38,7 +38,10 @@ impl Backup {
         backup_of(&object)?;
         if self.claim {
             let text = || "This log owns the archive. Objects expire again within five minutes.\n".to_owned();
-            return Ok(self.args.output.render(text, &Member::find(cluster)?.run(&["backup", "claim"])?));
+            return Ok(self
+                .args
+                .output
+                .render(text, &Member::find(cluster)?.run(&["admin", "backup", "claim"])?));
         }
         if self.now {
             let index = Member::find(cluster)?.flush()?;

@@ -38,7 +38,7 @@ impl Standby {
                 return reject(format!(
                     "{name} is not a standby, and its log {why}. If that log is not needed, delete {name} with its PVCs, and \
                      create a standby: {} --to {} --standby",
-                    source.cluster.command("restore"),
+                    source.cluster.command("admin restore"),
                     cluster.name
                 ));
             }

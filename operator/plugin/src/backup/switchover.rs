@@ -1,4 +1,4 @@
-//! `kubectl synod switchover`: demotes a log in favour of its standby, without losing an entry.
+//! `kubectl synod admin switchover`: demotes a log in favour of its standby, without losing an entry.
 //!
 //! It is a two-phase commit whose records are in the source's log, so a second run continues from there.
 
@@ -19,7 +19,7 @@ use synod_operator::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE};
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the standby to catch up, and to create its log.
 const STANDBY_TIMEOUT: Duration = Duration::from_secs(120);
-const RESTORE_STATUS: &[&str] = &["backup", "status"];
+const RESTORE_STATUS: &[&str] = &["admin", "backup", "status"];
 
 #[derive(Debug, Args)]
 pub(crate) struct Switchover {
@@ -151,7 +151,7 @@ impl Switchover {
                 return reject(format!(
                     "it is too late to abort: the log {} may have taken over. Complete the switchover, and switch back; or see `{} --help`",
                     demotion.successor(),
-                    source.cluster.command("resume")
+                    source.cluster.command("admin resume")
                 ));
             }
         };
@@ -172,9 +172,9 @@ fn check_successor(source: &Cluster, demotion: &Demotion, standby: &Standby) -> 
         _ if standby.new_log()? == successor => return Ok(()),
         Some(Phase::Committed) => format!(
             "If that standby was lost before it took over, run `{} --force`",
-            standby.cluster.command("promote")
+            standby.cluster.command("admin promote")
         ),
-        _ => format!("First run `{} --abort`", source.command("switchover")),
+        _ => format!("First run `{} --abort`", source.command("admin switchover")),
     };
     reject(format!(
         "{name} is demoted for the log {successor}, which is not that of {}. {advice}",

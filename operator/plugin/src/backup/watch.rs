@@ -66,7 +66,9 @@ impl Cluster {
                 "{name} is restored{position}. Its log has the new id {id}.\n{}",
                 lost.unwrap_or_default()
             ),
-            None => format!("{name} is a standby{position}. `kubectl synod switchover` lets it take over.\n"),
+            None => format!(
+                "{name} is a standby{position}. `kubectl synod admin switchover` lets it take over.\n"
+            ),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `kubectl synod fork`: makes a copy that was restored from another namespace a log of its own (docs: decisions/0110).
+//! `kubectl synod admin fork`: makes a copy that was restored from another namespace a log of its own (docs: decisions/0110).
 //!
 //! It deletes the restored objects, waits for the operator's new pods, and recovers the log from the copied volumes. If it
 //! is interrupted, running it again continues.
@@ -131,7 +131,7 @@ fn recover(cluster: &Cluster) -> Result<String, PluginError> {
             return rejection_error(format!(
                 "the copied volumes lack entries or checkpoints that their log names. Read the report, and approve it if that \
                  is acceptable: {}",
-                cluster.command("recover")
+                cluster.command("admin recover")
             ));
         }
         let missing = report["mustBeDestroyed"].as_array().into_iter().flatten().filter_map(Value::as_str);

@@ -61,7 +61,7 @@ pub(super) fn report(cluster: &Cluster, report: &Value, responses: &[Response]) 
         cluster.name,
         tables::render_table(&table),
         tables::render_table(&missing),
-        cluster.command("recover"),
+        cluster.command("admin recover"),
         destroyed.join(","),
     )
 }
@@ -103,7 +103,7 @@ pub(super) fn already_completed_message(cluster: &Cluster) -> String {
     format!(
         "\nThis was done before, and nothing has been changed now. If the log has lost its quorum\n\
          again since, get a new report with: {}\n",
-        cluster.command("recover")
+        cluster.command("admin recover")
     )
 }
 
@@ -140,7 +140,7 @@ mod tests {
         }
         assert!(text.find("shop-1") < text.find("shop-2"), "{text}");
         assert!(text.ends_with(
-            "  kubectl synod recover shop --namespace=my-shop \\\n    --approve d1 --destroyed a3,a2\n"
+            "  kubectl synod admin recover shop --namespace=my-shop \\\n    --approve d1 --destroyed a3,a2\n"
         ));
         assert!(text.lines().all(|line| line.chars().count() <= 82), "{text}");
     }

@@ -30,11 +30,11 @@ pub(super) fn override_conditions(
 }
 
 fn describe(name: &str, Demotion { phase, successor, index }: &Demotion) -> String {
-    let resume = format!("Only if that log is gone, run `kubectl synod resume {name}`");
+    let resume = format!("Only if that log is gone, run `kubectl synod admin resume {name}`");
     match phase {
         DemotionPhase::Prepared => format!(
             "writes have stopped at index {index} for a switchover to the log {successor}. If it was interrupted, run \
-             `kubectl synod switchover {name} --to STANDBY` again, or add --abort to accept writes here"
+             `kubectl synod admin switchover {name} --to STANDBY` again, or add --abort to accept writes here"
         ),
         DemotionPhase::Committed => format!(
             "switched over to the log {successor} at index {index}: this one serves no entries. {resume}"

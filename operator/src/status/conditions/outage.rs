@@ -56,7 +56,7 @@ fn restored_copy(view: &View<'_>) -> Option<(Reason, String)> {
     let (names, count) = matching_pods(view, |report| report.state.is_restored_copy());
     let name = &view.desired.name;
     let message = format!(
-        "the volumes of {names} were restored from another namespace: run `kubectl synod fork {} --namespace {}` to turn \
+        "the volumes of {names} were restored from another namespace: run `kubectl synod admin fork {} --namespace {}` to turn \
          the copy into an independent log",
         name.name, name.namespace
     );

@@ -182,7 +182,9 @@ pub(super) async fn forget_copy(shared: &Shared, name: String, deadline: Instant
     let is_out_of_reach =
         |copy: &v1::CopyStatus| copy.kind == "standby" || copy.unknown && copy.kind != "unlisted";
     if !copies.iter().any(|copy| copy.name == name && is_out_of_reach(copy)) {
-        return Err(failure::invalid("`synod erasure status` lists no standby or unknown copy of that name"));
+        return Err(failure::invalid(
+            "`synod admin erasure status` lists no standby or unknown copy of that name",
+        ));
     }
     propose(shared, HistoryOperation::ForgetCopy(name), deadline).await
 }
@@ -271,7 +273,7 @@ pub(super) async fn abandon_file(
     }
     if file.remote == synod_log::history::RemoteCopy::Inherited {
         return Err(failure::invalid(
-            "the file may be at the URL of the former log: see `synod backup status`",
+            "the file may be at the URL of the former log: see `synod admin backup status`",
         ));
     }
     if read_state(shared, deadline, |state| state.archive().is_some()).await? {

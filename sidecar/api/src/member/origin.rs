@@ -45,7 +45,7 @@ pub(super) fn check(dir: &Path, namespace: &str, member: MemberId, has_log: bool
         Some(recorded) if recorded == namespace => None,
         Some(recorded) if has_log => Some(format!(
             "{}: this volume is a copy from namespace {recorded}, and serves nothing until it is a log of its own: run \
-             `kubectl synod fork NAME --namespace {namespace}`",
+             `kubectl synod admin fork NAME --namespace {namespace}`",
             MemberState::RESTORED_COPY
         )),
         _ => {

@@ -71,7 +71,7 @@ impl Uploader {
                 None => String::new(),
             };
             return Some(Error::Forked(format!(
-                "{fork}. {own}Stop the copy, save what you need of its branch, and delete that with `synod backup prune --branch`"
+                "{fork}. {own}Stop the copy, save what you need of its branch, and delete that with `synod admin backup prune --branch`"
             )));
         }
         let (successor, marker) = self.open_markers(view).next()?;
@@ -85,7 +85,7 @@ impl Uploader {
         };
         Some(Error::SuccessorExists(format!(
             "the log {successor} {claim}. This one still accepts appends: stop one of the two, and if that is the other, \
-             dismiss its marker with `kubectl synod resume` or `synod demotion resume`"
+             dismiss its marker with `kubectl synod admin resume` or `synod admin demotion resume`"
         )))
     }
 

@@ -192,7 +192,7 @@ async fn restore_archive(repository: Repository, options: &RestoreOptions) -> an
         storage::install_draft(&options.to)?;
         anyhow::Ok((completion, member, first))
     };
-    let marked = "no log was created, but the marker may stop the old one: retry, or run `synod demotion resume` there";
+    let marked = "no log was created, but the marker may stop the old one: retry, or run `synod admin demotion resume` there";
     let (completion, member, first) =
         install().map_err(|error| if options.take_over { error.context(marked) } else { error })?;
     let undone =

@@ -50,10 +50,10 @@ pub(super) struct Options {
     /// Stop when the process that started this one has ended, such as a test that was killed.
     #[arg(long, env = "SYNOD_DEV_EXIT_WITH_PARENT")]
     exit_with_parent: bool,
-    /// Set the retention rules in this file at the start: see `synod retention set --help`.
+    /// Set the retention rules in this file at the start: see `synod admin retention set --help`.
     #[arg(long, value_name = "FILE")]
     retention: Option<PathBuf>,
-    /// Enable tiering: members may keep old history files only in --backup. It stays on until `synod tiering disable`.
+    /// Enable tiering: members may keep old history files only in --backup. It stays on until `synod admin tiering disable`.
     #[arg(long, requires = "backup", conflicts_with = "backup_skip_when_behind")]
     tiered: bool,
     /// The most that a member keeps of the data that it may evict. Default: it evicts when its disk is half full.
@@ -320,7 +320,7 @@ fn print_usage(dir: &Path, replicas: u8, options: &Options, ui_url: &str) {
     drop(print_line(format_args!(
         "A cluster of {replicas} runs. Its sockets:\n{sockets}\n\
          Watch it in a browser:\n  {ui_url}\n\n\
-         Try, in another terminal:\n  export SYNOD_SOCKET={}\n  {synod} append hello\n  {synod} tail -f\n\n\
+         Try, in another terminal:\n  export SYNOD_SOCKET={}\n  {synod} append hello\n  {synod} read -f\n\n\
          {remote}Inject faults (kill, start, wipe, pause, resume, cut, heal, slow), or scale:\n  export SYNOD_DEV_DIR={place}\n  {synod} dev kill \
          leader\n  {synod} dev scale 5\n\
          Ctrl-C ends the cluster; {end}.",

@@ -18,9 +18,9 @@ use synod_archive::{BranchId, Location, Repository};
 use synod_client::{Client, Consistency, ReadOptions, Start};
 
 const EXAMPLES: &str = "Examples:
-  synod export --format parquet --to s3://lake/shop
-  synod export --format parquet --to lake --archive s3://backups/prod/shop
-  synod export /data > entries.jsonl";
+  synod admin export --format parquet --to s3://lake/shop
+  synod admin export --format parquet --to lake --archive s3://backups/prod/shop
+  synod admin export /data > entries.jsonl";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum FileFormat {

@@ -9,7 +9,7 @@ use super::failure::{OutputFailed, print_done};
 use super::filter::Filter;
 use super::{Format, units};
 use anyhow::Context;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 use std::time::Duration;
 use synod_client::{Consistency, OnDeadLetter, Query, Queue, QueueOptions, RequestError};
@@ -69,10 +69,8 @@ pub(super) struct Target {
 }
 
 #[derive(Clone, Debug, Args)]
-#[command(
-    after_help = "Without --stream, --category, --tag and --type, every entry is a job.\n\nExample:\n  \
-                        synod queue create thumbnails --type uploaded"
-)]
+#[command(after_help = "Example:\n  synod queue create thumbnails --type uploaded")]
+#[command(group = ArgGroup::new("jobs").args(Filter::OPTIONS).arg("all_entries").multiple(true).required(true))]
 pub(super) struct Create {
     #[command(flatten)]
     settings: Settings,
@@ -100,6 +98,9 @@ pub(super) struct Settings {
     target: Target,
     #[command(flatten)]
     filter: Filter,
+    /// Every entry of the log is a job, also those that workers append.
+    #[arg(long, conflicts_with_all = Filter::OPTIONS, help_heading = "Filter")]
+    all_entries: bool,
     /// How long a job stays with a worker that has stopped responding, 1s to 24h. Default: 30s.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_timeout)]
     lease: Option<Duration>,
@@ -145,6 +146,11 @@ pub(super) struct Settings {
 }
 
 impl Settings {
+    /// The entries that are jobs; `None` if no option selects any.
+    fn query(&self) -> Option<Query> {
+        if self.all_entries { Some(Query::all()) } else { self.filter.query() }
+    }
+
     fn options(&self) -> QueueOptions {
         let policy = |name| if name == "block" { OnDeadLetter::Block } else { OnDeadLetter::Continue };
         QueueOptions {
@@ -273,7 +279,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
 }
 
 async fn update(Update { settings, after, skip_expired }: Update) -> anyhow::Result<()> {
-    let (query, options) = (settings.filter.query(), QueueOptions { after, ..settings.options() });
+    let (query, options) = (settings.query(), QueueOptions { after, ..settings.options() });
     let has_changes = query.is_some() || options != QueueOptions::default();
     anyhow::ensure!(has_changes || skip_expired, "give an option to change: see `synod queue update --help`");
     let request = async |queue: Queue| {
@@ -285,8 +291,8 @@ async fn update(Update { settings, after, skip_expired }: Update) -> anyhow::Res
 
 async fn create(Create { settings, after }: Create) -> anyhow::Result<()> {
     let options = QueueOptions { after, ..settings.options() };
-    let Settings { target, filter, .. } = settings;
-    let query = filter.query().unwrap_or_else(Query::all);
+    let query = settings.query().context("select the jobs with a filter, or pass --all-entries")?;
+    let target = settings.target;
     let created = target.call(async |queue| queue.create_with(query, options).await).await?;
     let text = format!("queue {} is {}", target.name, if created { "created" } else { "updated" });
     target.print_result(text, &json!({"created": created}))

@@ -26,7 +26,7 @@ const EXAMPLE: &str = "Example of a file:
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Command {
     /// Print the retention, in the format that `set` reads.
-    Show(status::Options),
+    Get(status::Options),
     /// Count the entries that a file's retention would remove now. It reads the whole log, and changes nothing.
     #[command(mut_arg("timeout", long_timeout), after_help = EXAMPLE)]
     Plan {
@@ -53,7 +53,7 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Show(options) => show(&options).await,
+        Command::Get(options) => show(&options).await,
         Command::Plan { file, options } => {
             let retention = file::read(&file)?;
             print_plan(&plan(&retention, &options).await?, &retention, options.output)
@@ -66,7 +66,7 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
                     plan.by_rule.iter().chain(&plan.by_default).map(|count| count.entries).sum();
                 if removed > 0 || plan.lower_bound {
                     bail!(
-                        "not set: it would remove entries ({removed} or more). See `synod retention plan`, then add --yes"
+                        "not set: it would remove entries ({removed} or more). See `synod admin retention plan`, then add --yes"
                     );
                 }
             }

@@ -146,7 +146,7 @@ impl Scrubber {
     fn advice(&self) -> String {
         let dir = self.data_dir.display();
         format!(
-            "stop this member and run `synod fsck {dir}` to see all of it; then remove it from its cluster \
+            "stop this member and run `synod admin fsck {dir}` to see all of it; then remove it from its cluster \
              with `synod admin remove` and give it an empty volume"
         )
     }

@@ -83,8 +83,12 @@ async fn prevent_merges(cluster: &Cluster, sidecar: &Path) -> anyhow::Result<()>
     let rules = data_dir.with_file_name("rules.yaml");
     std::fs::write(&rules, RULES_AGAINST_MERGES)?;
     let mut command = Command::new(sidecar);
-    let output =
-        command.args(["retention", "set", "--yes", "--data-dir"]).arg(data_dir).arg(rules).output().await?;
+    let output = command
+        .args(["admin", "retention", "set", "--yes", "--data-dir"])
+        .arg(data_dir)
+        .arg(rules)
+        .output()
+        .await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }

@@ -53,7 +53,7 @@ impl Subject {
     }
 
     pub(crate) async fn purge(&self) -> anyhow::Result<()> {
-        self.command(&["purge", "--timeout=30m"]).await
+        self.command(&["admin", "purge", "--timeout=30m"]).await
     }
 
     /// Moves every entry into history files, as a purge does.

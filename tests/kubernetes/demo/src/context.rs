@@ -69,7 +69,7 @@ impl Context {
 
     /// The configurations and leaderships so far, as a pod's member knows them.
     pub(crate) fn history(&self, pod: &str) -> Result<Value> {
-        parse(&self.exec(pod, SIDECAR, &["synod", "cluster-history", "-o", "json"])?)
+        parse(&self.exec(pod, SIDECAR, &["synod", "admin", "cluster-history", "-o", "json"])?)
     }
 
     /// The pods `demo-0` to `demo-(n-1)`.

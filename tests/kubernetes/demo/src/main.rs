@@ -177,7 +177,7 @@ fn next_steps(context: &Context, root: &Path, manifest: &Path) -> String {
          \x20 kubectl describe paxos/{NAME}\n\
          \x20 kubectl synod status {NAME}\n\
          \x20 kubectl exec {NAME}-0 -c synod -- synod append hello\n\
-         \x20 kubectl exec {NAME}-1 -c synod -- synod tail -f\n\
+         \x20 kubectl exec {NAME}-1 -c synod -- synod read -f\n\
          \x20 kubectl scale paxos/{NAME} --replicas=5\n\
          What was applied: {manifest}. To remove it all: make demo-down",
         config = show(&context.cluster.kubeconfig()),

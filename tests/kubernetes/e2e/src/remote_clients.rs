@@ -48,7 +48,7 @@ impl<'a> RemoteClients<'a> {
             json!({ "name": name, "image": test.image("synod-sidecar"), "args": args, "securityContext": security })
         };
         let containers = [
-            container("subscriber", &["tail", "--follow", "--from=1", "--timeout=1m", FILTER]),
+            container("subscriber", &["read", "--follow", "--from=1", "--timeout=1m", FILTER]),
             container("worker", &["queue", "work", &queue, "--timeout=1m", "--", "synod", "--version"]),
         ];
         let security = json!({ "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } });
@@ -102,7 +102,7 @@ impl<'a> RemoteClients<'a> {
         let index = self.synod(&["append", FILTER, "--key", &payload, &payload]).trim().parse().or_panic();
         self.probes.push((index, payload));
         let expected: Vec<String> =
-            self.probes.iter().map(|(index, payload)| format!("{index}\t{payload}")).collect();
+            self.probes.iter().map(|(index, payload)| format!("{index}\tprobe\t-\t{payload}")).collect();
         for pod in &self.pods {
             let output = |container: &str| self.test.try_kubectl(&["logs", pod, "-c", container]);
             self.test.wait(&format!("the clients in {pod} to get {expected:?}"), TIMEOUT_SECONDS, || {

@@ -160,9 +160,10 @@ impl Test {
         });
     }
 
-    /// The output of `synod cluster-history` in a pod.
+    /// The output of `synod admin cluster-history` in a pod.
     pub fn history(&self, pod: &str) -> Value {
-        serde_json::from_str(&self.exec(pod, "synod", &["synod", "cluster-history", "-o", "json"])).or_panic()
+        serde_json::from_str(&self.exec(pod, "synod", &["synod", "admin", "cluster-history", "-o", "json"]))
+            .or_panic()
     }
 
     /// Applies a PaxosCluster without a template, with `more` added to its spec.
@@ -186,7 +187,12 @@ impl Test {
 
     /// The whole log from a linearizable read at a pod's own member, with index, tab and entry in each line.
     pub fn log(&self, pod: &str) -> String {
-        self.exec(pod, "synod", &["synod", "tail", "--from", "1"])
+        let printed = self.exec(pod, "synod", &["synod", "read"]);
+        let index_and_payload = |line: &str| match line.splitn(4, '\t').collect::<Vec<_>>()[..] {
+            [index, _type, _streams, payload] => format!("{index}\t{payload}\n"),
+            _ => panic!("not an entry: {line:?}"),
+        };
+        printed.lines().map(index_and_payload).collect()
     }
 
     /// The entries of a pod's log in their order, without those of a load's writers.

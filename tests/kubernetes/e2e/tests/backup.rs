@@ -46,7 +46,7 @@ pub(super) fn apply_small_log(test: &Test, s3: &S3Server, restore_from: &str) {
 
 pub(super) fn append_and_flush(test: &Test, entry: &str) {
     test.append("log-0", &[entry]);
-    test.plugin(&["backup", "log", "--now"]);
+    test.plugin(&["admin", "backup", "log", "--now"]);
 }
 
 /// Deletes a PaxosCluster with its volumes.
@@ -143,7 +143,7 @@ fn one_manifest_restores_a_deleted_namespace() {
     log.apply(Value::Null);
     test.wait_condition("Stalled", "ArchiveExists", old.as_str().unwrap());
     log.apply(json!({ "ifEmpty": "Create" }));
-    run(test, "promote log --force");
+    run(test, "admin promote log --force");
     log.wait_until_restored(&old);
     wait_event(test, "was restored");
     load.wait_for_progress(test);
@@ -190,22 +190,22 @@ fn lost_volumes_are_restored_in_place_and_a_choice_counts_once() {
     append_and_flush(test, "bad");
     let before = test.get("paxos", "log");
     let old = before["status"]["clusterId"].as_str().unwrap();
-    assert_fails(test, "restore log --in-place", "may have the log");
+    assert_fails(test, "admin restore log --in-place", "may have the log");
     test.empty_disk("log-0");
     test.wait_any_condition("--in-place", 120);
-    assert!(test.why().contains("s3://backups/synod") && run(test, "archives log").contains(old));
-    run(test, "restore log --in-place --until-index 1 --force");
+    assert!(test.why().contains("s3://backups/synod") && run(test, "admin archives log").contains(old));
+    run(test, "admin restore log --in-place --until-index 1 --force");
     assert_eq!(test.get("paxos", "log")["spec"], before["spec"]);
     append_and_flush(test, "two");
 
     destroy(test, "log");
     let store =
         format!("--url s3://backups/synod --endpoint {} --credentials s3 --encryption keys", s3.endpoint());
-    assert_eq!(run(test, &format!("archives log {store} -o json")).matches("\"lineage\"").count(), 2);
-    assert_fails(test, &format!("archives other {store}"), "no archive");
+    assert_eq!(run(test, &format!("admin archives log {store} -o json")).matches("\"lineage\"").count(), 2);
+    assert_fails(test, &format!("admin archives other {store}"), "no archive");
     // As if that choice had been left in Git.
     apply_small_log(test, s3, &format!("{{clusterId: {old}, until: {{index: 1}}}}"));
-    run(test, "promote log --force");
+    run(test, "admin promote log --force");
     assert_eq!(test.test_entries("log-0"), ["one", "two"]);
 }
 
@@ -218,10 +218,10 @@ fn restore_to_a_time_before_a_bad_entry_runs_beside_the_original() {
     let (_, time) = test.shell("date -u +%FT%T.%6NZ");
     test.append("log-0", &["bad"]);
     load.wait_for_progress(test);
-    assert!(run(test, "backup log --now").contains("every entry up to index"));
-    assert!(run(test, "backup log").contains("Restorable"));
+    assert!(run(test, "admin backup log --now").contains("every entry up to index"));
+    assert!(run(test, "admin backup log").contains("Restorable"));
 
-    run(test, &format!("restore log --to copy --until-time {} --apply", time.trim()));
+    run(test, &format!("admin restore log --to copy --until-time {} --apply", time.trim()));
     assert!(test.log("log-0").starts_with(&test.log("copy-2")), "the copy is a prefix of the original");
     test.append("copy-1", &["in the copy"]);
     assert_eq!(test.test_entries("copy-0"), ["good", "in the copy"]);

@@ -82,7 +82,7 @@ fn leases_are_enabled_on_a_running_log() {
     let id = log["status"]["changes"]["pending"][0]["confirmation"].as_str().unwrap();
     test.kubectl(&["annotate", "paxos", "log", &format!("synod.dev/confirm={id}")]);
     test.wait("the log to have the rules", 60, || {
-        let shown = test.exec("log-0", "synod", &["synod", "retention", "show", "-o", "json"]);
+        let shown = test.exec("log-0", "synod", &["synod", "admin", "retention", "get", "-o", "json"]);
         (serde_json::from_str::<serde_json::Value>(&shown).ok()?["rules"] == rules).then_some(())
     });
     test.wait_log("log", 3);

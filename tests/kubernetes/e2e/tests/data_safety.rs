@@ -63,7 +63,7 @@ fn member_with_a_corrupt_disk_is_replaced_manually() {
     let damaged = corrupt_files(&folder);
     assert!(damaged > 0, "no file in {}", folder.display());
     test.local().kill_container(&test.namespace, "log-2", "synod").unwrap();
-    test.wait_condition("Ready", "CrashLooping", "`kubectl synod replace log log-2`");
+    test.wait_condition("Ready", "CrashLooping", "`kubectl synod admin replace log log-2`");
     // The command in that message has the file, and what is wrong with it.
     test.wait("the reason why the member ended", 60, || {
         let output = test.try_kubectl(&["logs", "log-2", "-c", "synod", "--previous"]).ok()?;

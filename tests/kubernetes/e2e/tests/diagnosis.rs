@@ -48,7 +48,7 @@ fn unmountable_volume_is_reported_and_replaced() {
     fs::remove_dir_all(volume(&test, "data-log-1")).unwrap();
     test.kubectl(&["delete", "pod", "log-1", "--wait=false"]);
     test.wait_condition("Ready", "MountFailed", "does not exist");
-    test.follow_advice("kubectl synod replace log");
+    test.follow_advice("kubectl synod admin replace log");
     test.wait_member_replaced("log-1", &old, 180);
     test.wait_log("log", 3);
     assert_eq!(test.test_entries("log-1"), ["one"]);
@@ -84,7 +84,7 @@ fn node_fault_rollout_skips_the_pod_on_a_cordoned_node() {
         |cluster: &Cluster, node: &str| run::output(cluster.kubectl().args(["uncordon", node])).map(drop);
     let _cordoned = NodeGuard { test: &test, node: node.clone(), start: uncordon };
     test.kubectl(&["cordon", &node]);
-    test.plugin(&["restart", "log"]);
+    test.plugin(&["admin", "restart", "log"]);
     test.wait_condition("Ready", "RestartBlocked", &format!("node {node} is cordoned"));
     assert_eq!(test.pod_uids(&["log-1"])[0], before[1]);
     test.follow_advice("kubectl uncordon");

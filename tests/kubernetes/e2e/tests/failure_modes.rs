@@ -126,7 +126,7 @@ fn node_fault_f15_force_deleted_pod_that_still_runs_gets_no_vote() {
     let load = Load::with_new_log(&test, "");
     // The harder case: the operator sends membership changes to the leader, and will not be able to reach this pod.
     if test.leader("log") != "log-2" {
-        test.plugin(&["transfer-leader", "log", "--to", "log-2"]);
+        test.plugin(&["admin", "transfer-leader", "log", "--to", "log-2"]);
         test.wait("log-2 to lead", 60, || (test.leader("log") == "log-2").then_some(()));
     }
     let node = third_node(&test);

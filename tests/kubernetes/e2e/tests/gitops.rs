@@ -73,7 +73,7 @@ fn typo_in_the_retention_waits_and_can_be_reverted() {
 
     test.apply(&manifest("5ms"));
     assert_eq!(health(&test.wait_condition("ChangesPending", "GracePeriod", "from 7d to 5ms")), "Degraded");
-    assert_eq!(query(&test, "log-0", "retention show")["maxAge"], "7d");
+    assert_eq!(query(&test, "log-0", "admin retention get")["maxAge"], "7d");
     test.apply(&manifest("7d"));
     wait_healthy(&test, "log");
 
@@ -82,7 +82,7 @@ fn typo_in_the_retention_waits_and_can_be_reverted() {
     test.patch("paxos", "log", &json!({ "metadata": { "annotations": annotations } }));
     test.apply(&manifest("5ms"));
     wait_healthy(&test, "log");
-    assert_eq!(query(&test, "log-0", "retention show")["maxAge"], "5ms");
+    assert_eq!(query(&test, "log-0", "admin retention get")["maxAge"], "5ms");
 }
 
 #[test]
@@ -125,7 +125,8 @@ fn renamed_queue_continues_where_the_former_one_is() {
 fn switchover_keeps_the_retention_of_the_source_and_the_positions_of_clients() {
     let (test, _s3) = &small_log("stale");
     let mut standby: Value =
-        serde_json::from_str(&test.plugin(&["restore", "log", "--to=next", "--standby", "-o=json"])).unwrap();
+        serde_json::from_str(&test.plugin(&["admin", "restore", "log", "--to=next", "--standby", "-o=json"]))
+            .unwrap();
     standby["spec"]["retention"] = json!({ "maxEntries": 1 });
     standby["spec"]["schedules"] = json!([{ "name": "retired", "cron": "@daily", "entry": {} }]);
     test.apply(&standby.to_string());
@@ -133,11 +134,11 @@ fn switchover_keeps_the_retention_of_the_source_and_the_positions_of_clients() {
     wait_healthy(test, "next");
     assert_eq!(plan(test, &standby.to_string(), "--inherit-from log", 4)["expiringEntries"], 2);
 
-    assert!(run(test, "switchover log --to next").contains("spec.retention of"));
+    assert!(run(test, "admin switchover log --to next").contains("spec.retention of"));
     test.wait_log("next", 1);
     let next = test.get("paxos", "next");
     assert_eq!(condition(&next, "ChangesPending").unwrap()["reason"], "ChangeBlocked");
-    assert_eq!(query(test, "next-0", "retention show")["maxEntries"], Value::Null);
+    assert_eq!(query(test, "next-0", "admin retention get")["maxEntries"], Value::Null);
     assert!(!query(test, "next-0", "schedule list").to_string().contains("retired"));
     let source = test.wait_condition("Ready", "Demoted", "switched over");
     assert_eq!([health(&source), health(&next)], ["Suspended", "Degraded"]);
@@ -157,7 +158,7 @@ fn source_with_an_unencrypted_archive_is_demoted_when_it_returns() {
     let manifest = log_manifest("log", 1, &format!(", backup: {backup}"));
     test.apply(&manifest);
     wait_healthy(test, "log");
-    run(test, "restore log --to next --standby --apply");
+    run(test, "admin restore log --to next --standby --apply");
     test.hibernate();
     wait_healthy(test, "log");
     plan(test, &manifest, "", 0);
@@ -165,7 +166,7 @@ fn source_with_an_unencrypted_archive_is_demoted_when_it_returns() {
     let moved = r#"{"spec": {"backup": {"url": "s3://backups/new"}}}"#;
     let rejection = test.try_kubectl(&["patch", "paxos", "log", "--type=merge", "-p", moved]).unwrap_err();
     assert!(rejection.to_string().contains("while the cluster is hibernated"), "{rejection}");
-    run(test, "promote next --force");
+    run(test, "admin promote next --force");
     test.apply(&manifest);
     assert_eq!(health(&test.wait_condition("Stalled", "Demoted", "by force")), "Degraded");
 }
@@ -180,7 +181,7 @@ fn restore_from_a_former_url_asks_first() {
     destroy(test, "log");
     apply_small_log(test, s3, "{ifEmpty: Create}");
     let blocked = test.wait_condition("Stalled", "RestoreBlocked", "moved to s3://backups/new");
-    assert_fails(test, "promote log --force", "moved to");
+    assert_fails(test, "admin promote log --force", "moved to");
 
     let annotations = json!({ "synod.dev/confirm-restore": blocked["status"]["restore"]["confirmation"] });
     test.patch("paxos", "log", &json!({ "metadata": { "annotations": annotations } }));

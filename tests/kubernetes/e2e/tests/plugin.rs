@@ -21,28 +21,30 @@ fn plugin_commands_work_on_one_log() {
 
     // Entries and consumers.
     assert_eq!(test.plugin(&["append", "log", "one", "two"]).trim(), "1\n2");
-    let tail = test.plugin(&["tail", "log", "--from", "2", "-o", "json"]);
+    let tail = test.plugin(&["read", "log", "--from", "2", "-o", "json"]);
     assert_eq!(json(tail.trim())["text"], "two", "{tail}");
-    test.exec("log-0", "synod", &["synod", "consumers", "register", "billing"]);
-    assert!(test.plugin(&["consumers", "log"]).contains("billing"));
-    test.plugin(&["consumers", "log", "--remove", "billing"]);
+    test.plugin(&["append", "log", "--type=paid", "--stream=order:1", "three"]);
     assert_eq!(
-        json(&test.plugin(&["consumers", "log", "-o", "json"]))["consumers"],
-        Value::Array(Vec::new())
+        test.plugin(&["read", "log", "--category=order", "--last=1"]).trim(),
+        "3\tpaid\torder:1\tthree"
     );
+    test.exec("log-0", "synod", &["synod", "consumer", "register", "billing"]);
+    assert!(test.plugin(&["consumer", "log", "list"]).contains("billing"));
+    test.plugin(&["consumer", "log", "delete", "billing"]);
+    assert!(test.plugin(&["consumer", "log", "list"]).contains("No consumer"));
 
     // What goes through the operator.
     let leader = test.leader("log");
     let next = PODS.iter().find(|pod| **pod != leader).unwrap();
-    let moved = json(&test.plugin(&["transfer-leader", "log", "--to", next, "-o", "json"]));
+    let moved = json(&test.plugin(&["admin", "transfer-leader", "log", "--to", next, "-o", "json"]));
     assert_eq!(moved["leader"], **next);
-    test.plugin(&["rotate-certificates", "log"]);
+    test.plugin(&["admin", "rotate-certificates", "log"]);
     let before = test.pod_uids(&PODS);
-    test.plugin(&["restart", "log"]);
+    test.plugin(&["admin", "restart", "log"]);
     test.wait_replaced(&PODS, &before);
     test.wait_log("log", 3);
     let member = test.members("log")["log-2"].clone();
-    test.plugin(&["replace", "log", "log-2"]);
+    test.plugin(&["admin", "replace", "log", "log-2"]);
     test.wait_member_replaced("log-2", &member, 240);
     test.wait_log("log", 3);
     assert!(test.log("log-2").contains("one"));
@@ -186,8 +188,8 @@ fn printed_manifests_quote_ambiguous_text() {
     test.install_operator();
     test.apply_log("log", 0, ", backup: {url: 's3://bucket'}");
     test.kubectl(&["create", "deployment", "web", "--image=web", "--replicas=0"]);
-    for command in [["restore", "log", "--to=y"], ["convert", "web", "--to=y"]] {
-        let manifest = test.plugin(&command);
+    for command in [&["admin", "restore", "log", "--to=y"][..], &["convert", "web", "--to=y"]] {
+        let manifest = test.plugin(command);
         test.try_kubectl_with_input(&["create", "--dry-run=server", "-f", "-"], manifest.as_bytes())
             .expect(&manifest);
     }

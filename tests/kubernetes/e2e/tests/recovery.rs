@@ -116,7 +116,7 @@ fn plugin_recovers_a_log() {
     let log = || test.get("paxos", "log")["status"]["clusterId"].clone();
     let (members, old) = (test.members("log"), log());
     let fails = |arguments: &str, advice: &str| {
-        let line = format!("kubectl synod recover {arguments} -n {}", test.namespace);
+        let line = format!("kubectl synod admin recover {arguments} -n {}", test.namespace);
         let (done, text) = test.shell(&line);
         println!("$ {line}\n{text}");
         assert!(!done && text.starts_with("error: ") && text.contains(advice), "{line}\n{text}");
@@ -127,8 +127,8 @@ fn plugin_recovers_a_log() {
 
     destroy_two_members(&test);
     let why = test.plugin(&["why", "log"]);
-    assert!(why.contains("kubectl synod recover"), "{why}");
-    let (done, report) = test.shell(&format!("kubectl synod recover log -n {}", test.namespace));
+    assert!(why.contains("kubectl synod admin recover"), "{why}");
+    let (done, report) = test.shell(&format!("kubectl synod admin recover log -n {}", test.namespace));
     println!("{report}");
     assert!(done && report.contains("every entry up to index 3, from log-0"), "{report}");
     for pod in ["log-1", "log-2"] {

@@ -195,12 +195,12 @@ fn deployment_and_job_in_another_namespace_use_the_log() {
     let unknown = remote.append_error("mislabelled");
     assert!(unknown.contains(&format!("PaxosCluster {}/other exists", log.namespace)), "{unknown}");
     remote.finish(load);
-    let entries = clients.exec("granted", "cli", &["synod", "tail", "--from=1"]);
+    let entries = clients.exec("granted", "cli", &["synod", "read", "--from=1"]);
     assert_eq!(entries.matches("writer=job-").count(), 10);
 
     // A revocation ends a running subscription, and restarts no member.
     let members = log.pod_uids(&PODS);
-    let follow = ["synod", "tail", "--follow", "-n", "1"];
+    let follow = ["synod", "read", "--follow", "-n", "1"];
     let mut follow = log.local().exec_on_node(&clients.namespace, "granted", "cli", &follow).unwrap().command;
     let mut follower = follow.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     follower.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
@@ -211,8 +211,8 @@ fn deployment_and_job_in_another_namespace_use_the_log() {
     assert!(ended.contains("has no grant"), "{ended}");
     assert!(clients.find("configmap", &format!("synod.{}.log", log.namespace)).is_none());
     assert_eq!(log.pod_uids(&PODS), members);
-    log.plugin(&["grants", "log", "--release", "workers"]);
-    assert!(!log.plugin(&["grants", "log"]).contains("workers"));
+    log.plugin(&["admin", "grants", "log", "--release", "workers"]);
+    assert!(!log.plugin(&["admin", "grants", "log"]).contains("workers"));
     let audit = log.kubectl(&["logs", "-l", "synod.dev/cluster=log", "-c", "synod", "--tail=-1"]);
     assert!(audit.contains("Admin.ReleaseGrant") && audit.contains(r#""subject":"operator""#), "{audit}");
 }
@@ -309,14 +309,14 @@ fn exclusive_token_signing_key_and_ca_rotate_without_a_failed_request() {
     let published =
         || clients.get("configmap", &format!("synod.{}.log", log.namespace))["data"]["ca.crt"].to_string();
     let old = published();
-    log.plugin(&["rotate-certificates", "log"]);
+    log.plugin(&["admin", "rotate-certificates", "log"]);
     log.wait("a bundle with only the new CA", 400, || {
         let bundle = published();
         (bundle != old && bundle.matches("BEGIN").count() == 1).then_some(())
     });
     // Established connections would hide a CA that clients do not trust.
     log.replace_pod(&log.leader("log"));
-    log.plugin(&["restart", "log"]);
+    log.plugin(&["admin", "restart", "log"]);
     std::thread::sleep((TOKEN_LIFETIME + Duration::from_secs(15)).saturating_sub(issued.elapsed()));
     log.wait_log("log", 3);
     let restarts = clients.kubectl(&["get", "pods", "-o", "jsonpath={..restartCount}"]);

@@ -120,16 +120,16 @@ fn restore_into_another_namespace_does_not_affect_production() {
     for kind in ["paxos", "pdb", "statefulsets"] {
         restore(&drill, &back_up(&production, kind));
     }
-    let copy = drill.wait_condition("Available", "RestoredCopy", "kubectl synod fork log");
+    let copy = drill.wait_condition("Available", "RestoredCopy", "kubectl synod admin fork log");
     assert_eq!(condition(&copy, "Stalled").unwrap()["status"], "True");
     let why = drill.plugin(&["why", "log"]);
     println!("{why}");
-    assert!(why.contains("kubectl synod fork log") && !why.contains("takes seconds"), "{why}");
+    assert!(why.contains("kubectl synod admin fork log") && !why.contains("takes seconds"), "{why}");
     load.wait_for_progress(&production);
 
-    let (done, text) = production.shell(&format!("kubectl synod fork log -n {}", production.namespace));
+    let (done, text) = production.shell(&format!("kubectl synod admin fork log -n {}", production.namespace));
     assert!(!done && text.contains("Nothing is changed"), "{text}");
-    let (done, text) = drill.shell(&format!("kubectl synod fork log -n {}", drill.namespace));
+    let (done, text) = drill.shell(&format!("kubectl synod admin fork log -n {}", drill.namespace));
     println!("{text}");
     assert!(done, "{text}");
     drill.wait_log("log", 3);

@@ -61,13 +61,14 @@ fn switchover_and_back_under_remote_writers_loses_nothing() {
     move_writers(east);
     let load = Load::follow_pods(&remote.clients);
     let mut standby: Value =
-        serde_json::from_str(&east.plugin(&["restore", "log", "--to=log", "--standby", "-o=json"])).unwrap();
+        serde_json::from_str(&east.plugin(&["admin", "restore", "log", "--to=log", "--standby", "-o=json"]))
+            .unwrap();
     standby["metadata"]["namespace"] = json!(west.namespace);
     west.apply(&standby.to_string());
 
     for (from, to) in [(east, west), (west, east)] {
         let started_ms = now_ms();
-        run(from, &format!("switchover log --to log --to-namespace {}", to.namespace));
+        run(from, &format!("admin switchover log --to log --to-namespace {}", to.namespace));
         move_writers(to);
         load.wait_for_progress(to);
         println!("to {}: {} ms without appends", to.namespace, load.longest_gap(started_ms, now_ms()));
@@ -86,31 +87,31 @@ fn switchover_and_back_under_remote_writers_loses_nothing() {
 #[ignore = "suite: e2e"]
 fn interrupted_switchover_is_aborted_or_continued() {
     let (test, s3) = &small_log("interrupted");
-    run(test, "restore log --to next --standby --apply");
+    run(test, "admin restore log --to next --standby --apply");
     let successor = wait_for_standby(test, 1)["newClusterId"].take();
     let mut backup = s3.backup();
     backup["credentials"]["secretName"] = "missing".into();
     test.patch("paxos", "next", &json!({ "spec": { "backup": backup } }));
-    assert_fails(test, "switchover log --to next", "needs the Secret missing");
+    assert_fails(test, "admin switchover log --to next", "needs the Secret missing");
     test.patch("paxos", "next", &json!({ "spec": { "backup": s3.backup() } }));
 
     let prepare = || {
         test.exec(
             "log-0",
             "synod",
-            &["synod", "demotion", "prepare", "--successor", successor.as_str().unwrap()],
+            &["synod", "admin", "demotion", "prepare", "--successor", successor.as_str().unwrap()],
         )
     };
     prepare();
     assert_demoted(test);
-    run(test, "switchover log --abort");
+    run(test, "admin switchover log --abort");
     test.append("log-0", &["two"]);
     wait_for_standby(test, 2);
     prepare();
-    run(test, "switchover log --to next");
-    assert!(run(test, "switchover log --to next").contains("has taken over"));
-    assert_fails(test, "switchover log --abort", "too late");
-    assert_fails(test, "resume log", "--force");
+    run(test, "admin switchover log --to next");
+    assert!(run(test, "admin switchover log --to next").contains("has taken over"));
+    assert_fails(test, "admin switchover log --abort", "too late");
+    assert_fails(test, "admin resume log", "--force");
     restart(test);
     assert_demoted(test);
     test.append("next-0", &["three"]);
@@ -118,7 +119,7 @@ fn interrupted_switchover_is_aborted_or_continued() {
     // On the way back the command is killed, and a GitOps controller creates the deleted cluster first.
     let (namespace, old) = (&test.namespace, test.get("paxos", "log")["metadata"]["uid"].take());
     test.shell(&format!(
-        "kubectl-synod switchover next --to log -n {namespace} & \
+        "kubectl-synod admin switchover next --to log -n {namespace} & \
          kubectl -n {namespace} wait pvc/data-log-0 --for=jsonpath={{.metadata.deletionTimestamp}} --timeout=120s; kill $!"
     ));
     test.wait("the end of the old cluster", 120, || {
@@ -127,7 +128,7 @@ fn interrupted_switchover_is_aborted_or_continued() {
     test.get("configmap", "log-synod-manifest");
     apply_small_log(test, s3, "{ifEmpty: Create}");
     test.wait_condition("Stalled", "RestoreBlocked", "");
-    run(test, "switchover next --to log");
+    run(test, "admin switchover next --to log");
     assert_eq!(test.test_entries("log-0"), ["one", "two", "three"]);
 }
 
@@ -135,10 +136,10 @@ fn interrupted_switchover_is_aborted_or_continued() {
 #[ignore = "suite: e2e, needs: node faults"]
 fn standby_follows_a_restored_source_and_takes_over_only_by_force() {
     let (test, s3) = &small_log("failover");
-    run(test, "restore log --to next --standby --apply");
+    run(test, "admin restore log --to next --standby --apply");
     destroy(test, "log");
     apply_small_log(test, s3, "{ifEmpty: Create}");
-    run(test, "promote log --force");
+    run(test, "admin promote log --force");
     append_and_flush(test, "two");
     wait_for_standby(test, 2);
 
@@ -154,15 +155,15 @@ fn standby_follows_a_restored_source_and_takes_over_only_by_force() {
     test.append("log-0", &["three"]);
     test.local().reconnect_pod(&s3.test.namespace, "s3").unwrap();
     wait_for_standby(test, 2);
-    assert_fails(test, "switchover log --to next", "cannot write its archive");
-    assert_fails(test, "promote next", "nothing is changed");
+    assert_fails(test, "admin switchover log --to next", "cannot write its archive");
+    assert_fails(test, "admin promote next", "nothing is changed");
 
-    let output = run(test, "promote next --force");
+    let output = run(test, "admin promote next --force");
     assert!(output.contains("only it has its entries 3 to 3") && output.contains("has no backup"));
     assert_eq!(test.test_entries("next-0"), ["one", "two"]);
     set_endpoint(&s3.endpoint());
     assert_demoted(test);
-    assert!(run(test, "resume log").contains("entries 3 to 3"));
+    assert!(run(test, "admin resume log").contains("entries 3 to 3"));
     test.wait_condition("BackupReady", "AsDesired", "");
     test.append("log-0", &["four"]);
 }
@@ -171,11 +172,11 @@ fn standby_follows_a_restored_source_and_takes_over_only_by_force() {
 #[ignore = "suite: e2e"]
 fn source_that_returns_after_a_failover_is_demoted() {
     let (test, s3) = &small_log("returns");
-    run(test, "restore log --to next --standby --with-application --apply");
+    run(test, "admin restore log --to next --standby --with-application --apply");
     test.hibernate();
-    assert!(run(test, "promote next --force").contains("not reachable"));
+    assert!(run(test, "admin promote next --force").contains("not reachable"));
     apply_small_log(test, s3, "{ifEmpty: Create}");
     assert_demoted(test);
     assert!(test.why().contains("Forced at index 1"));
-    assert_fails(test, "switchover next --to log", "not demoted by a completed switchover");
+    assert_fails(test, "admin switchover next --to log", "not demoted by a completed switchover");
 }

@@ -45,7 +45,7 @@ fn evicted_entries_outlive_edits_a_restore_and_the_bucket() {
 
     test.patch("paxos", "log", &json!({ "spec": { "replicas": 1, "backup": s3.backup() } }));
     test.wait_log("log", 1);
-    run(&test, "restore log --to copy --apply");
+    run(&test, "admin restore log --to copy --apply");
     test.wait_log("copy", 1);
     destroy(&test, "log");
     test.wait("evicted entries in the copy", 60, || (evicted_bytes(&test, "copy-0") > 0).then_some(()));

@@ -68,11 +68,11 @@ impl Lab {
         }
     }
 
-    /// Runs `synod grants` at the leader.
+    /// Runs `synod admin grants` at the leader.
     async fn grants(&self, arguments: &[&str]) -> Result<Value, String> {
         let dir =
             format!("--data-dir={}", self.members()[self.secured.cluster.leader().await].data_dir.display());
-        let output = command(&[&["grants"], arguments, &[&dir, "-o", "json"]].concat());
+        let output = command(&[&["admin", "grants"], arguments, &[&dir, "-o", "json"]].concat());
         if output.status.success() {
             Ok(serde_json::from_slice(&output.stdout).unwrap())
         } else {

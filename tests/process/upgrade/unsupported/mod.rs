@@ -34,7 +34,7 @@ fn volume_is_rejected_and_unchanged() {
         let before = checksums(&member.data_dir);
         assert_rejected(&member.run_to_end());
         for tool in ["inspect", "fsck", "export"] {
-            assert_rejected(&binary().arg(tool).arg(&member.data_dir).output().unwrap());
+            assert_rejected(&binary().args(["admin", tool]).arg(&member.data_dir).output().unwrap());
         }
         assert_eq!(checksums(&member.data_dir), before, "{name}");
     }
@@ -44,7 +44,7 @@ fn volume_is_rejected_and_unchanged() {
 fn archive_is_rejected_and_unchanged() {
     let dir = unpack();
     let before = checksums(&dir.path().join("archive"));
-    let restore = ["restore", "--from", "archive", "--to", "restored"];
+    let restore = ["admin", "restore", "--from", "archive", "--to", "restored"];
     assert_rejected(&binary().args(restore).current_dir(dir.path()).output().unwrap());
     assert_eq!(checksums(&dir.path().join("archive")), before);
 }

@@ -80,7 +80,7 @@ fn check_destination(state: &State, file: BackupFile) -> Result<BackupFile, Erro
     let held = handle.summary().archive.map(|hold| hold.destination);
     if wanted != held && handle.watch_history().borrow().is_pinned() {
         let message = "the archive has the only copy of tiered history, so the backup can be neither removed nor moved. \
-                       Put the previous URL, endpoint and name back; to change them, run `synod tiering disable` first, and \
+                       Put the previous URL, endpoint and name back; to change them, run `synod admin tiering disable` first, and \
                        wait for the recall";
         return Err(Error::config("url", message));
     }

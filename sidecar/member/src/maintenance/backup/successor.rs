@@ -34,6 +34,6 @@ pub(super) async fn enforce(state: &State, takeover: Option<ForcedTakeover>, dea
     handle.expect_demotion(Some(demotion));
     let operation = Operation::Demotion(DemotionOperation::Force { successor, index });
     if handle.propose_and_wait(operation, Some(deadline)).await.is_ok() {
-        tracing::warn!(%successor, "the backup file names a successor: see `synod demotion status`");
+        tracing::warn!(%successor, "the backup file names a successor: see `synod admin demotion status`");
     }
 }

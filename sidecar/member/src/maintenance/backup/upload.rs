@@ -312,7 +312,7 @@ async fn apply_required_operation(job: &Job, uploader: &Uploader, source: &Membe
         .map_err(Error::local)?;
     if demotes {
         tracing::error!(
-            "another log has taken over, so this one accepts no more writes: see `synod demotion status`"
+            "another log has taken over, so this one accepts no more writes: see `synod admin demotion status`"
         );
     }
     Ok(true)

@@ -140,7 +140,7 @@ pub(super) fn members_being_replaced(world: &World) -> BTreeSet<MemberId> {
     members
 }
 
-/// Requests the replacement of a member, as `kubectl synod replace` does. Earlier requests stay.
+/// Requests the replacement of a member, as `kubectl synod admin replace` does. Earlier requests stay.
 pub fn declare(world: &mut World, member: MemberId) {
     let declared = world.members_declared_lost().into_iter().chain([member]);
     let listed: Vec<String> = declared.map(|m| m.to_string()).collect();

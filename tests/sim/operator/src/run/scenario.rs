@@ -272,7 +272,7 @@ impl Scenario {
         self.run.nemesis.rejections.clear();
     }
 
-    /// Declares the member at an ordinal lost, as `kubectl synod replace` does.
+    /// Declares the member at an ordinal lost, as `kubectl synod admin replace` does.
     pub fn declare_lost(&mut self, ordinal: u32) {
         let member = self.member(ordinal);
         self.run.invariants.declared.insert(member);

@@ -110,6 +110,6 @@ fn objects_restored_from_another_namespace_stop_the_reconcile() {
         for (kind, status) in [("Available", "False"), ("Stalled", "True"), ("Degraded", "True")] {
             assert_eq!(s.condition(kind), (status, "RestoredCopy"), "{path}");
         }
-        s.assert_message("Ready", "kubectl synod fork demo --namespace ns");
+        s.assert_message("Ready", "kubectl synod admin fork demo --namespace ns");
     }
 }

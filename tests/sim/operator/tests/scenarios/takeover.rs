@@ -192,8 +192,8 @@ fn edit_of_the_spec_does_not_promote_a_standby() {
     let mut s = standby();
     s.apply(json!({ "restoreFrom": { "standby": false } }));
     assert_eq!((s.condition("Ready"), s.log()), (("False", "RestoreBlocked"), None));
-    s.assert_message("Ready", "`kubectl synod switchover shop --to demo`");
-    s.assert_message("Ready", "`kubectl synod promote demo --force`");
+    s.assert_message("Ready", "`kubectl synod admin switchover shop --to demo`");
+    s.assert_message("Ready", "`kubectl synod admin promote demo --force`");
 }
 
 #[test]
@@ -246,7 +246,7 @@ fn demoted_log_is_not_ready_but_still_reconciled() {
     let log = s.log().unwrap();
     for (phase, advice, stalled) in [
         (DemotionPhase::Prepared, "--abort", "False"),
-        (DemotionPhase::Committed, "`kubectl synod resume demo`", "False"),
+        (DemotionPhase::Committed, "`kubectl synod admin resume demo`", "False"),
         (DemotionPhase::Forced, "after index 30", "True"),
     ] {
         demote(&mut s, log, phase, SUCCESSOR.to_string());
@@ -279,7 +279,7 @@ fn loss_of_all_volumes_points_to_the_archive() {
     s.wipe_disk_at(2);
     s.settle();
     assert_eq!(s.condition("Stalled"), ("True", "QuorumLost"));
-    for part in ["every volume is empty", OWN, "`kubectl synod restore demo --in-place`"] {
+    for part in ["every volume is empty", OWN, "`kubectl synod admin restore demo --in-place`"] {
         assert!(why_output(&s).contains(part), "{part}: {}", why_output(&s));
     }
 }

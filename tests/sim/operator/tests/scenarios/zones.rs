@@ -85,7 +85,7 @@ fn advised_replacement_gives_the_vote_to_the_zone_without_one() {
     assert_eq!(s.condition("ZoneRedundant"), ("False", "VotersShareZone"));
     s.assert_message("ZoneRedundant", "zone b would stop the log, since it has 2 of 3 voters");
     s.assert_message("ZoneRedundant", "no voter is in the preferred zone c");
-    s.assert_message("ZoneRedundant", "`kubectl synod replace demo demo-2`");
+    s.assert_message("ZoneRedundant", "`kubectl synod admin replace demo demo-2`");
     s.declare_lost(2);
     s.settle();
     assert_eq!(s.condition("ZoneRedundant"), ("True", "Healthy"), "{:?}", s.steps);

@@ -1,8 +1,8 @@
-//! `admin`: membership without an operator, through the socket in a member's data directory.
+//! Changes of the membership and the settings without an operator, through the socket in a member's data directory.
 
-use super::connect::{DataDir, parse_cluster, parse_digest, parse_member, print_json};
-use super::failure::{OutputFailed, UnknownOutcome, print_done};
-use super::units;
+use crate::connect::{DataDir, parse_cluster, parse_digest, parse_member, print_json};
+use crate::failure::{OutputFailed, UnknownOutcome, print_done};
+use crate::units;
 use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
@@ -21,7 +21,7 @@ use tonic::{Request, Status};
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Subcommand)]
-pub(super) enum Command {
+pub(crate) enum Command {
     /// Form a cluster: give every bootstrap member the same cluster id and list.
     Initialize(Initialize),
     /// Tell an empty member which cluster it will join.
@@ -45,7 +45,7 @@ pub(super) enum Command {
     ///
     /// Its tombstones are lost too: erasures are repeated, but delete again the streams that were not purged yet. Earlier entries stay, but
     /// any stream may now be incomplete: reads and conditions that begin before the end of the gap, and claims of queues that may
-    /// have had jobs there, fail with COMPACTED until `admin accept-loss --lost-files`. --retained-only reads what remains.
+    /// have had jobs there, fail with COMPACTED until `admin accept-loss --lost-files`. `read --retained-only` prints what remains.
     AbandonFile {
         /// The file's name; `status -o json` shows it in history.missing_files or history.tiering.damaged_files.
         name: String,
@@ -57,8 +57,9 @@ pub(super) enum Command {
     },
     /// Let readers continue without entries that are gone. Streams that had such entries then load without them.
     AcceptLoss(AcceptLoss),
-    /// After clocks that ran ahead were corrected: let the schedules continue from now. Ticks that were appended too early are
-    /// appended again when their time comes.
+    /// Let schedules continue from now, after clocks that ran ahead were corrected.
+    ///
+    /// Ticks that were appended too early are appended again when their time comes.
     ResetClock {
         #[command(flatten)]
         data_dir: DataDir,
@@ -67,7 +68,7 @@ pub(super) enum Command {
 
 #[derive(Clone, Debug, Args)]
 #[command(group = clap::ArgGroup::new("losses").required(true).multiple(true))]
-pub(super) struct AcceptLoss {
+pub(crate) struct AcceptLoss {
     #[command(flatten)]
     data_dir: DataDir,
     /// What the default retention removed before this category had a rule; may be repeated.
@@ -82,7 +83,7 @@ pub(super) struct AcceptLoss {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct Initialize {
+pub(crate) struct Initialize {
     #[command(flatten)]
     data_dir: DataDir,
     /// The new cluster's id: one UUID for all members.
@@ -119,7 +120,7 @@ fn parse_bootstrap_member(text: &str) -> Result<(u64, String), String> {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct Join {
+pub(crate) struct Join {
     #[command(flatten)]
     data_dir: DataDir,
     /// The cluster's id.
@@ -131,7 +132,7 @@ pub(super) struct Join {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct Change {
+pub(crate) struct Change {
     #[command(flatten)]
     data_dir: DataDir,
     /// The member.
@@ -150,7 +151,7 @@ pub(super) struct Change {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct AddLearner {
+pub(crate) struct AddLearner {
     #[command(flatten)]
     change: Change,
     /// Its name, for people.
@@ -159,7 +160,7 @@ pub(super) struct AddLearner {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct TransferLeader {
+pub(crate) struct TransferLeader {
     #[command(flatten)]
     data_dir: DataDir,
     /// The new leader; by default the most caught-up voter.
@@ -168,7 +169,7 @@ pub(super) struct TransferLeader {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct ChangeSettings {
+pub(crate) struct ChangeSettings {
     #[command(flatten)]
     data_dir: DataDir,
     /// Let the leader serve reads under a lease, without a round trip to its peers.
@@ -211,7 +212,7 @@ pub(super) struct ChangeSettings {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct Renew {
+pub(crate) struct Renew {
     #[command(flatten)]
     data_dir: DataDir,
     /// The id that the member has now: a guard against the wrong disk.
@@ -219,7 +220,7 @@ pub(super) struct Renew {
     member: u64,
 }
 
-pub(super) async fn run(command: Command) -> anyhow::Result<()> {
+pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Initialize(options) => initialize(options).await,
         Command::Join(options) => join(options).await,
