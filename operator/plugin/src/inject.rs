@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::kubectl::{CONVERT, to_yaml};
 use super::{Format, Kubectl, PluginError};
 use synod_operator::build::proxy::{Proxy, inject};
-use synod_operator::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE, LogRef};
+use synod_operator::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE, LABEL_LOOPBACK, LogRef, PORT_LOOPBACK};
 
 /// Longest name of a PaxosCluster, and so of an alias.
 const MAX_NAME_LENGTH: usize = 40;
@@ -162,7 +162,9 @@ fn inject_object(
     }
     let own_namespace = namespace.clone().map_or_else(|| defaults.namespace(), Ok)?;
     let mut proxies: Vec<Proxy> = Vec::new();
-    for LogArgument { alias, namespace: log_namespace, name } in logs {
+    let has_loopback = template["metadata"]["labels"][LABEL_LOOPBACK] == "true";
+    for (LogArgument { alias, namespace: log_namespace, name }, port) in logs.into_iter().zip(PORT_LOOPBACK..)
+    {
         if log_namespace.is_none() && namespace.is_none() && !defaults.is_namespace_explicit() {
             eprintln!(
                 "note: {title} uses the log {own_namespace}/{name}; for another namespace, pass --namespace"
@@ -175,7 +177,11 @@ fn inject_object(
                 "two logs would have the same socket: write --log ALIAS={namespace}/{name}"
             )));
         }
-        proxies.push(Proxy { log: LogRef { namespace, name }, alias });
+        proxies.push(Proxy {
+            log: LogRef { namespace, name },
+            alias,
+            loopback_port: has_loopback.then_some(port),
+        });
     }
     let image = defaults.image(&own_namespace, &proxies[0].log)?;
     inject(&mut template["spec"], &proxies, &image).map_err(rejected)?;
@@ -239,6 +245,28 @@ mod tests {
         );
         assert_eq!(injected_logs(&manifest, &[]).unwrap(), ["own/shop", "context/shop", "b/a"]);
         assert_eq!(injected_logs(&manifest, &["x/y"]).unwrap(), ["x/y"; 4]);
+    }
+
+    #[test]
+    fn label_gives_each_log_a_loopback_port_except_on_the_host_network() {
+        let mut pod: Value = serde_yaml::from_str(TEMPLATE).unwrap();
+        pod["kind"] = "Pod".into();
+        let logs = ["shop", "audit"].map(|log| parse_log(log).unwrap());
+        inject_object(&mut pod, &logs, &Offline).unwrap();
+        assert!(!pod.to_string().contains("LOOPBACK"));
+
+        pod["metadata"]["labels"][LABEL_LOOPBACK] = "true".into();
+        inject_object(&mut pod, &logs, &Offline).unwrap();
+        for (container, name, value) in [
+            ("containers/0", "SYNOD_LOOPBACK_ADDRESS", "127.0.0.1:7404"),
+            ("containers/0", "SYNOD_LOOPBACK_TOKEN_FILE_AUDIT", "/run/synod/synod-audit.sock.token"),
+            ("initContainers/1", "SYNOD_LOOPBACK_PORT", "7405"),
+        ] {
+            let env = pod.pointer(&format!("/spec/{container}/env")).unwrap().as_array().unwrap();
+            assert!(env.contains(&json!({ "name": name, "value": value })), "{name}: {env:?}");
+        }
+        pod["spec"]["hostNetwork"] = true.into();
+        assert!(inject_object(&mut pod, &logs, &Offline).unwrap_err().to_string().contains("hostNetwork"));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use crate::crd::{PodSecurity, PodTemplate, Resources, Socket, Tls, TlsMode, Tracing};
 use crate::model::names::{
     ANNOTATION_NAMESPACE, CONFIG_VOLUME, CONTAINER, LABEL_CLUSTER, LABEL_ZONE, PORT_ADMIN, PORT_CLIENT,
-    PORT_HEALTH, PORT_PEER, PVC,
+    PORT_HEALTH, PORT_LOOPBACK, PORT_PEER, PVC,
 };
 use crate::validate::{DEFAULT_MEMORY_REQUEST_MIB, Desired};
 
@@ -67,7 +67,7 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     let mut containers: Vec<Value> = array_or_empty(spec.get("containers"));
     let mut init: Vec<Value> = array_or_empty(spec.get("initContainers"));
     for container in containers.iter_mut().chain(init.iter_mut()) {
-        inject_socket(container);
+        inject_socket(container, parts.socket);
     }
     let mut sidecar = sidecar_container(desired, parts);
     if !containers.is_empty() {
@@ -222,6 +222,19 @@ pub(super) fn socket_variables() -> [Value; 2] {
     ]
 }
 
+/// The variables by which an application finds the loopback port of `socket`. `suffix` tells the logs of a pod apart.
+pub(super) fn loopback_variables(port: u16, socket: &str, suffix: &str) -> [Value; 2] {
+    [
+        json!({ "name": format!("SYNOD_LOOPBACK_ADDRESS{suffix}"), "value": format!("127.0.0.1:{port}") }),
+        json!({ "name": format!("SYNOD_LOOPBACK_TOKEN_FILE{suffix}"), "value": format!("{socket}.token") }),
+    ]
+}
+
+/// The variable that makes a sidecar or a proxy open its loopback port.
+pub(super) fn loopback_port_variable(port: u16) -> Value {
+    json!({ "name": "SYNOD_LOOPBACK_PORT", "value": port.to_string() })
+}
+
 /// The pod's zone, by which a proxy finds a member near it. It is empty before Kubernetes 1.35.
 pub(super) fn zone_variable() -> Value {
     field_variable("SYNOD_ZONE", &format!("metadata.labels['{LABEL_ZONE}']"))
@@ -237,7 +250,7 @@ pub(crate) fn socket_mount() -> Value {
 }
 
 /// Mounts the socket in an application container.
-fn inject_socket(container: &mut Value) {
+fn inject_socket(container: &mut Value, socket: &Socket) {
     let Some(container) = container.as_object_mut() else { return };
     let mut env = array_or_empty(container.get("env"));
     // Only the last variable of a name has an effect. Kubernetes accepts duplicates when it creates a StatefulSet, but
@@ -247,6 +260,9 @@ fn inject_socket(container: &mut Value) {
     env.retain(|variable| names.insert(variable["name"].to_string()));
     env.reverse();
     env.extend(socket_variables());
+    if socket.loopback {
+        env.extend(loopback_variables(PORT_LOOPBACK, SOCKET_PATH, ""));
+    }
     container.insert("env".into(), env.into());
     let mut mounts = array_or_empty(container.get("volumeMounts"));
     mounts.push(socket_mount());
@@ -355,7 +371,7 @@ fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
 }
 
 fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
-    let Socket { mode, allowed_uids } = parts.socket;
+    let Socket { mode, allowed_uids, loopback } = parts.socket;
     // A group would not do: a server that starts as root drops the pod's groups when it switches to its own user.
     let mode = mode.as_deref().unwrap_or("0666");
     let mut env = vec![
@@ -382,6 +398,7 @@ fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
         let list: Vec<String> = others.chain([own.clone()]).collect();
         env.push(json!({ "name": "SYNOD_ALLOWED_UIDS", "value": list.join(",") }));
     }
+    env.extend(loopback.then(|| loopback_port_variable(PORT_LOOPBACK)));
     if let Some(Tracing { endpoint }) = parts.tracing {
         env.push(json!({ "name": "SYNOD_OTLP_ENDPOINT", "value": endpoint }));
     }

@@ -4,7 +4,8 @@
 use serde_json::{Value, json};
 
 use super::pod::{
-    SOCKET_DIR, SOCKET_PATH, SOCKET_VOLUME, UID, socket_mount, socket_variables, zone_variable,
+    SOCKET_DIR, SOCKET_PATH, SOCKET_VOLUME, UID, loopback_port_variable, loopback_variables, socket_mount,
+    socket_variables, zone_variable,
 };
 use crate::model::names::{CONTAINER, LogRef};
 
@@ -20,6 +21,9 @@ const TOKEN_LIFETIME_SECONDS: u32 = 3600;
 /// none, because throttling adds latency.
 pub(crate) const CPU_LIMIT: &str = "250m";
 
+/// Why a pod on the node's network gets no loopback port.
+pub(crate) const HOST_NETWORK_CONFLICT: &str = "the label synod.dev/loopback excludes hostNetwork, where the whole node shares the port: remove one of them";
+
 /// The proxy for one log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proxy {
@@ -28,6 +32,8 @@ pub struct Proxy {
     /// Distinguishes the container, the socket and its variable from those of the pod's other logs; `None` for the log at
     /// `SYNOD_SOCKET`. A DNS label of at most 40 characters.
     pub alias: Option<String>,
+    /// The port on 127.0.0.1 that it serves besides the socket.
+    pub loopback_port: Option<u16>,
 }
 
 impl Proxy {
@@ -41,11 +47,30 @@ impl Proxy {
             .map_or_else(|| SOCKET_PATH.to_owned(), |alias| format!("{SOCKET_DIR}/synod-{alias}.sock"))
     }
 
+    /// What the alias adds to the name of a variable.
+    fn variable_suffix(&self) -> String {
+        self.alias
+            .as_ref()
+            .map(|alias| format!("_{}", alias.to_uppercase().replace('-', "_")))
+            .unwrap_or_default()
+    }
+
     /// The variables of the application's containers.
     pub(crate) fn variables(&self) -> Vec<Value> {
-        let Some(alias) = &self.alias else { return socket_variables().into() };
-        let name = format!("SYNOD_SOCKET_{}", alias.to_uppercase().replace('-', "_"));
-        vec![json!({ "name": name, "value": self.socket_path() })]
+        let (socket, suffix) = (self.socket_path(), self.variable_suffix());
+        let mut variables = match self.alias {
+            None => socket_variables().into(),
+            Some(_) => vec![json!({ "name": format!("SYNOD_SOCKET{suffix}"), "value": socket })],
+        };
+        if let Some(port) = self.loopback_port {
+            variables.extend(loopback_variables(port, &socket, &suffix));
+        }
+        variables
+    }
+
+    /// The variable of the proxy's own container that opens the loopback port, if it has one.
+    pub(crate) fn port_variable(&self) -> Option<Value> {
+        self.loopback_port.map(loopback_port_variable)
     }
 
     /// The ConfigMap is optional, so that the pod starts without it and its requests fail with the cause.
@@ -108,13 +133,17 @@ pub fn inject(spec: &mut Value, proxies: &[Proxy], image: &str) -> Result<(), St
     if !spec["containers"].is_array() {
         return Err("the pod has no containers".into());
     }
+    if spec["hostNetwork"] == true && proxies.iter().any(|proxy| proxy.loopback_port.is_some()) {
+        return Err(HOST_NETWORK_CONFLICT.into());
+    }
     remove_proxies(spec)?;
     let is_root_pod = spec["securityContext"]["runAsUser"] == 0;
     let variables: Vec<Value> = proxies.iter().flat_map(Proxy::variables).collect();
     let has_cpu_limits =
         list(spec, "containers")?.iter().all(|container| !container["resources"]["limits"]["cpu"].is_null());
     let mut containers: Vec<Value> = proxies.iter().map(|proxy| proxy.container(image)).collect();
-    for container in &mut containers {
+    for (container, proxy) in containers.iter_mut().zip(proxies) {
+        list(container, "env")?.extend(proxy.port_variable());
         if is_root_pod {
             container["securityContext"]["runAsUser"] = UID.into();
         }
@@ -177,6 +206,7 @@ fn remove_proxies(spec: &mut Value) -> Result<(), String> {
     for key in ["containers", "initContainers"] {
         for container in list(spec, key)? {
             list(container, "volumeMounts")?.retain(|mount| mount["name"] != SOCKET_VOLUME);
+            list(container, "env")?.retain(|variable| !has_prefix(variable, "SYNOD_LOOPBACK_"));
             list(container, "env")?.retain(|variable| {
                 let is_injected = variable["value"].as_str().is_some_and(|value| value.contains(SOCKET_DIR));
                 !(is_injected
@@ -202,7 +232,11 @@ mod tests {
     use super::*;
 
     fn proxy(name: &str, alias: Option<&str>) -> Proxy {
-        Proxy { log: LogRef { namespace: "prod".into(), name: name.into() }, alias: alias.map(str::to_owned) }
+        Proxy {
+            log: LogRef { namespace: "prod".into(), name: name.into() },
+            alias: alias.map(str::to_owned),
+            loopback_port: None,
+        }
     }
 
     fn pod() -> Value {
@@ -239,7 +273,12 @@ mod tests {
     #[test]
     fn second_injection_replaces_the_first() {
         let (mut once, mut twice) = (pod(), pod());
-        inject(&mut twice, &[proxy("old", None), proxy("audit", Some("audit"))], "sidecar:1").unwrap();
+        inject(
+            &mut twice,
+            &[Proxy { loopback_port: Some(7404), ..proxy("old", None) }, proxy("audit", Some("audit"))],
+            "sidecar:1",
+        )
+        .unwrap();
         for spec in [&mut once, &mut twice] {
             inject(spec, &[proxy("shop", None)], "sidecar:2").unwrap();
         }

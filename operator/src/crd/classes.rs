@@ -66,7 +66,7 @@ const CLASSES: &[(&str, &str, FieldClass)] = &[
     ("service.ports", "name port targetPort protocol appProtocol", Reversible),
     ("sidecar", "diskReserve logLevel maxSubscriptions", Reversible),
     ("sidecar.scrub", "every rate", Reversible),
-    ("socket", "allowedUids mode", Reversible),
+    ("socket", "allowedUids loopback mode", Reversible),
     ("storage", "size storageClassName whenDeleted whenScaled", Reversible),
     ("storage.autoGrow", "at max", Reversible),
     ("storage.metadata", "annotations labels", Reversible),

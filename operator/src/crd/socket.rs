@@ -8,6 +8,9 @@ use super::raw;
 /// The socket in the application's containers.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new(
+    "!has(self.loopback) || !self.loopback || !has(self.allowedUids) || size(self.allowedUids) == 0"
+).message("socket.loopback excludes socket.allowedUids, because a TCP connection has no user: remove one of them"))]
 pub struct Socket {
     /// File mode of the socket, octal. By default 0666. Only the pod's own containers can reach the socket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -21,6 +24,11 @@ pub struct Socket {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "raw::uid_set_schema")]
     pub allowed_uids: Vec<i64>,
+
+    /// Also serves the socket's API on 127.0.0.1:7404, for clients that cannot use a Unix socket. Each request needs the bearer
+    /// token in the file `$SYNOD_LOOPBACK_TOKEN_FILE`. If it changes, the members restart one by one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub loopback: bool,
 }
 
 /// Where the members send traces. The client decides whether a request is traced.

@@ -4,9 +4,9 @@
 use serde_json::{Value, json};
 
 use super::{CLUSTER_NAME, SIDECAR_IMAGE, cluster_scoped_metadata};
-use crate::build::proxy::{CPU_LIMIT, Proxy, socket_volume};
+use crate::build::proxy::{CPU_LIMIT, HOST_NETWORK_CONFLICT, Proxy, socket_volume};
 use crate::build::{UID, socket_mount};
-use crate::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE, LogRef};
+use crate::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE, LABEL_LOOPBACK, LogRef, PORT_LOOPBACK};
 
 /// Stand-ins for the log's namespace and name in the parts, and the CEL variables that replace them.
 const PLACEHOLDERS: [(&str, &str); 2] =
@@ -18,6 +18,11 @@ pub(super) fn objects() -> [Value; 2] {
     let labels = "object.metadata.labels";
     let is_not_injected =
         format!("!object.spec.?volumes.orValue([]).exists(v, v.name == {})", socket_volume()["name"]);
+    // A mutating policy can reject a pod only by failing. The lookup of a missing key fails, and its error quotes the key.
+    let has_loopback = format!(
+        "string({labels}[?'{LABEL_LOOPBACK}'].orValue('')) == 'true' && \
+         (object.spec.?hostNetwork.orValue(false) == false || string({labels}['{HOST_NETWORK_CONFLICT}']) == '')"
+    );
     let policy = json!({
         // A pod that starts without its proxy would fail in a way that is much harder to diagnose.
         "failurePolicy": "Fail",
@@ -33,6 +38,7 @@ pub(super) fn objects() -> [Value; 2] {
                 "name": "logNamespace",
                 "expression": format!("string({labels}[?'{LABEL_LOG_NAMESPACE}'].orValue(request.namespace))"),
             },
+            { "name": "hasLoopback", "expression": has_loopback },
         ],
         "mutations": [{ "patchType": "JSONPatch", "jsonPatch": { "expression": patch_expression() } }],
     });
@@ -45,7 +51,8 @@ pub(super) fn objects() -> [Value; 2] {
 /// One JSON patch. The application's containers come first, since adding the proxy shifts the init containers.
 fn patch_expression() -> String {
     let [namespace, name] = PLACEHOLDERS.map(|(placeholder, _)| placeholder.to_owned());
-    let proxy = Proxy { log: LogRef { namespace, name }, alias: None };
+    let proxy = Proxy { log: LogRef { namespace, name }, alias: None, loopback_port: None };
+    let with_loopback = Proxy { loopback_port: Some(PORT_LOOPBACK), ..proxy.clone() };
     let mut parts = Vec::new();
     for list in ["containers", "initContainers"] {
         // Kubernetes 1.34 has no `flatten`, so each operation needs its own pass over the containers.
@@ -56,9 +63,10 @@ fn patch_expression() -> String {
             ));
         };
         for_each("!has(c.env)", "env", "[]");
-        for variable in proxy.variables().iter().rev() {
+        for variable in with_loopback.variables().iter().rev() {
             let is_undefined = format!("!c.?env.orValue([]).exists(e, e.name == {})", variable["name"]);
-            for_each(&is_undefined, "env/0", &to_cel(variable));
+            let only_if = if proxy.variables().contains(variable) { "" } else { "variables.hasLoopback && " };
+            for_each(&format!("{only_if}{is_undefined}"), "env/0", &to_cel(variable));
         }
         for_each("!has(c.volumeMounts)", "volumeMounts", "[]");
         for_each("true", "volumeMounts/-", &to_cel(&socket_mount()));
@@ -71,6 +79,7 @@ fn patch_expression() -> String {
     }
     parts.push(format!("[{}]", add("'/spec/initContainers/0'", &to_cel(&proxy.container(SIDECAR_IMAGE)))));
     for (condition, path, value) in [
+        ("variables.hasLoopback", "env/-", json!(with_loopback.port_variable())),
         ("object.spec.?securityContext.?runAsUser.orValue(1) == 0", "securityContext/runAsUser", json!(UID)),
         (
             "object.spec.containers.all(c, c.?resources.?limits.?cpu.hasValue())",

@@ -15,6 +15,8 @@ pub const LABEL_CLUSTER: &str = "synod.dev/cluster";
 pub const LABEL_LOG: &str = "synod.dev/log";
 /// Label beside [`LABEL_LOG`]: the namespace of the PaxosCluster.
 pub const LABEL_LOG_NAMESPACE: &str = "synod.dev/log-namespace";
+/// Label beside [`LABEL_LOG`]: if it is `true`, the proxy also listens on [`PORT_LOOPBACK`].
+pub const LABEL_LOOPBACK: &str = "synod.dev/loopback";
 /// Label that names the tool that manages an object.
 pub const LABEL_MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// Label with a pod's role in the configuration: `voter`, `learner` or `none`.
@@ -101,6 +103,8 @@ pub const PORT_ADMIN: u16 = 7401;
 pub const PORT_HEALTH: u16 = 7402;
 /// Port for remote clients.
 pub const PORT_CLIENT: u16 = 7403;
+/// Port on 127.0.0.1 for the pod's own containers, if they cannot use the socket.
+pub const PORT_LOOPBACK: u16 = 7404;
 /// Maximum number of members of a cluster, which is the upper bound of `spec.replicas`.
 pub const MAX_MEMBERS: u32 = 15;
 /// The fewest voters with which a log survives the loss of one.

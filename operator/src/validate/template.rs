@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::{objects_in_array, string_field};
-use crate::model::names::{CONTAINER, ClusterName, PORT_CLIENT, PORT_PEER, PVC};
+use crate::model::names::{CONTAINER, ClusterName, PORT_LOOPBACK, PORT_PEER, PVC};
 
 /// Rejects reserved names and fields. `secrets` are the Secrets that contain the members' keys and credentials, and
 /// `claims` the names of the application's claim templates.
@@ -118,9 +118,9 @@ fn check_ports(container: &Map<String, Value>) -> Result<(), String> {
     for port in objects_in_array(container, "ports") {
         let number = port.get("containerPort").and_then(Value::as_i64).unwrap_or_default();
         let protocol = Some(string_field(port, "protocol")).filter(|p| !p.is_empty()).unwrap_or("TCP");
-        if protocol == "TCP" && (i64::from(PORT_PEER)..=i64::from(PORT_CLIENT)).contains(&number) {
+        if protocol == "TCP" && (i64::from(PORT_PEER)..=i64::from(PORT_LOOPBACK)).contains(&number) {
             return Err(format!(
-                "container '{name}': the port {number} is reserved for the sidecar ({PORT_PEER} to {PORT_CLIENT}): use another one"
+                "container '{name}': the port {number} is reserved for the sidecar ({PORT_PEER} to {PORT_LOOPBACK}): use another one"
             ));
         }
         // Kubernetes accepts duplicate ports when it creates a StatefulSet, but rejects every later update.

@@ -17,6 +17,7 @@ pub mod health;
 mod http;
 pub mod listen;
 mod log_id;
+pub mod loopback;
 pub mod member;
 mod metric_labels;
 pub mod payload_json;

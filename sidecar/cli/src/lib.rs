@@ -21,6 +21,7 @@ mod grants;
 mod help;
 mod lock;
 mod logging;
+mod loopback;
 mod offline;
 mod proxy;
 mod purge;

@@ -2,6 +2,7 @@
 
 use super::stop_signal;
 use crate::logging::{LogFormat, start_logging};
+use crate::loopback::LoopbackOptions;
 use anyhow::Context;
 use clap::Args;
 use std::path::PathBuf;
@@ -22,6 +23,8 @@ pub(super) struct Options {
     /// The socket file's mode, in octal. Whoever can open the socket has the token's permissions.
     #[arg(long, env = "SYNOD_SOCKET_MODE", default_value = "0660", value_parser = super::run::parse_mode, value_name = "MODE")]
     socket_mode: u32,
+    #[command(flatten)]
+    loopback: LoopbackOptions,
     /// The log's client port. The name may resolve to several members; or list them, separated by commas.
     #[arg(long, env = "SYNOD_ENDPOINT", value_name = "https://HOST:PORT")]
     endpoint: Option<Endpoint>,
@@ -67,6 +70,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let endpoint =
         endpoint.context("name the log with --endpoint https://HOST:PORT, or with --endpoint-file")?;
     start_logging(options.log_format, &options.log)?;
+    options.loopback.start(&socket, options.socket_mode).await?;
     let mut signal = Ok(());
     let stop = async { signal = stop_signal().await };
     let zone = options.zone.filter(|zone| !zone.is_empty());

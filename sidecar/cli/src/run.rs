@@ -4,6 +4,7 @@ use super::backup::BackupOptions;
 use super::connect::{parse_cluster, parse_name};
 use super::{stop_signal, units};
 use crate::logging::{LogFormat, start_logging};
+use crate::loopback::LoopbackOptions;
 use anyhow::Context;
 use clap::Args;
 use rustix::process::{Signal, getppid};
@@ -34,12 +35,16 @@ pub(super) struct Options {
     /// The socket file's mode, in octal.
     #[arg(long, env = "SYNOD_SOCKET_MODE", default_value = "0660", value_parser = parse_mode, value_name = "MODE")]
     socket_mode: u32,
-    /// User ids that may use the socket, `self` for this process's own; by default, all that can open it.
+    #[command(flatten)]
+    loopback: LoopbackOptions,
+    /// User ids that may use the socket, `self` for this process's own; by default, all that can open it. A TCP connection has no
+    /// user, so this excludes --loopback-port.
     #[arg(
         long,
         env = "SYNOD_ALLOWED_UIDS",
         value_delimiter = ',',
         value_parser = parse_uid,
+        conflicts_with = "loopback_port",
         value_name = "UID"
     )]
     allowed_uids: Vec<u32>,
@@ -240,6 +245,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
         dev_clock::load_offset(dir).context("cannot read the offset of the clock")?;
         dev_socket = Some((listener, dir.clone()));
     }
+    options.loopback.start(&options.socket, options.socket_mode).await?;
     let config = options.config()?;
     let mut stop = std::pin::pin!(stop_signal());
     let starting = start(&config);

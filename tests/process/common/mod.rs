@@ -59,6 +59,18 @@ pub fn free_address() -> SocketAddr {
     TcpListener::bind((host, 0)).unwrap().local_addr().unwrap()
 }
 
+/// The first of three free ports of 127.0.0.1. They are below those that the kernel assigns, and differ between test processes.
+pub fn free_loopback_ports() -> u16 {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    loop {
+        let block = (std::process::id() * 8 + NEXT.fetch_add(1, Ordering::Relaxed)) % 6_000;
+        let first = u16::try_from(11_000 + 3 * block).unwrap();
+        if (first..first + 3).all(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok()) {
+            return first;
+        }
+    }
+}
+
 /// Waits until a condition holds; panics with the last observation.
 pub async fn until<T, E: std::fmt::Debug, F: Future<Output = Result<T, E>>>(
     what: &str,

@@ -6,6 +6,7 @@ mod checkpoints;
 mod direct;
 mod hostile;
 mod issuers;
+mod loopback;
 mod permissions;
 mod proxy;
 mod queues;
@@ -212,10 +213,14 @@ impl SecuredCluster {
     }
 
     fn proxy_in_zone(&self, subject: &str, zone: &str) -> Child {
+        self.write_proxy_files(subject);
+        self.proxy_command().env("SYNOD_ZONE", zone).spawn().unwrap()
+    }
+
+    fn write_proxy_files(&self, subject: &str) {
         self.write("token", &self.token(subject));
         self.write("proxy-ca.crt", &self.ca.pem);
         self.write_endpoint(0..self.ports.len());
-        self.proxy_command().env("SYNOD_ZONE", zone).spawn().unwrap()
     }
 
     fn proxied_client(&self) -> Client {

@@ -151,6 +151,7 @@ fn field_changes() -> Vec<(&'static str, Change)> {
         ("storage.metadata.annotations", |s| s.storage.metadata = metadata("annotations")),
         ("socket.mode", |s| s.socket.mode = Some("0660".into())),
         ("socket.allowedUids", |s| s.socket.allowed_uids = vec![1000]),
+        ("socket.loopback", |s| s.socket.loopback = true),
         ("election.heartbeat", |s| s.election.heartbeat = "50ms".into()),
         ("election.timeout", |s| s.election.timeout = "2s".into()),
         ("reads.leases", |s| s.reads.leases = true),

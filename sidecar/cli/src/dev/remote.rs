@@ -1,4 +1,4 @@
-//! The client ports of a dev cluster, and optionally their certificates and a token.
+//! The client and loopback ports of a dev cluster, and optionally their certificates and a token.
 
 use anyhow::{Context, ensure};
 use clap::Args;
@@ -28,14 +28,21 @@ pub(super) struct RemoteOptions {
     /// and change the log.
     #[arg(long, requires = "listen", conflicts_with = "auth")]
     insecure: bool,
+    /// Also serve the socket of member N on this port + N of 127.0.0.1, with a token, as socket.loopback does in a pod.
+    #[arg(long, value_name = "PORT")]
+    loopback_port: Option<u16>,
 }
 
 impl RemoteOptions {
     /// Checks that each of so many members can have a port.
     pub(super) fn check_ports(&self, replicas: u8) -> anyhow::Result<()> {
-        let Some(address) = self.listen else { return Ok(()) };
-        let ports = address.port() > 0 && address.port().checked_add(u16::from(replicas) - 1).is_some();
-        ensure!(ports, "--listen needs {replicas} consecutive ports between 1 and 65535");
+        for (option, first) in
+            [("--listen", self.listen.map(|address| address.port())), ("--loopback-port", self.loopback_port)]
+        {
+            let fits =
+                first.is_none_or(|port| port > 0 && port.checked_add(u16::from(replicas) - 1).is_some());
+            ensure!(fits, "{option} needs {replicas} consecutive ports between 1 and 65535");
+        }
         Ok(())
     }
 
@@ -60,10 +67,12 @@ impl RemoteOptions {
         Some(SocketAddr::new(first.ip(), first.port().checked_add(u16::try_from(number).ok()?)?))
     }
 
-    /// The environment that opens a member's client port.
+    /// The environment that opens a member's ports.
     pub(super) fn member_environment(&self, dir: &Path, number: usize) -> Vec<(&'static str, PathBuf)> {
         let mut variables =
             Vec::from_iter(self.address(number).map(|at| ("SYNOD_CLIENT_LISTEN", at.to_string().into())));
+        let loopback_port = self.loopback_port.map(|first| usize::from(first) + number);
+        variables.extend(loopback_port.map(|port| ("SYNOD_LOOPBACK_PORT", port.to_string().into())));
         variables.extend(self.insecure.then(|| ("SYNOD_INSECURE", "true".into())));
         if self.auth {
             let dir = dir.join(CREDENTIALS_DIR);
@@ -72,8 +81,21 @@ impl RemoteOptions {
         variables
     }
 
-    /// Shell commands that point a client at the first member's port; empty if there is none.
+    /// Shell commands that point a client at the first member's ports; empty if there are none.
     pub(super) fn usage(&self, dir: &Path) -> String {
+        self.client_port_usage(dir) + &self.loopback_usage(dir)
+    }
+
+    fn loopback_usage(&self, dir: &Path) -> String {
+        let Some(port) = self.loopback_port else { return String::new() };
+        let token = synod_api::loopback::token_path(&dir.join("dev-0.sock"));
+        format!(
+            "For clients without Unix sockets:\n  export SYNOD_LOOPBACK_ADDRESS=127.0.0.1:{port} SYNOD_LOOPBACK_TOKEN_FILE={}\n\n",
+            token.display()
+        )
+    }
+
+    fn client_port_usage(&self, dir: &Path) -> String {
         let Some(address) = self.listen else { return String::new() };
         let host = if address.ip().is_unspecified() {
             format!("localhost:{}", address.port())

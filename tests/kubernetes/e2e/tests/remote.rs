@@ -439,3 +439,36 @@ fn one_pod_uses_two_logs_and_a_direct_client_the_external_service() {
     });
     assert!(copy(&format!("synod.{}.log", log.namespace)));
 }
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn member_and_proxy_serve_the_loopback_port_with_a_token() {
+    let remote = Remote::new("loopback", json!({ "socket": { "loopback": true } }));
+    let Remote { log, clients } = &remote;
+    let _policy = remote.install_policy();
+    let mut pod = remote.idle_pod("client");
+    pod["metadata"]["labels"]["synod.dev/loopback"] = "true".into();
+    let (by_policy, by_plugin) = (remote.admit(&pod), remote.admit(&remote.inject(&pod, &[])));
+    for list in ["containers", "initContainers"] {
+        assert_eq!(by_policy[list][0]["env"], by_plugin[list][0]["env"]);
+    }
+    clients.apply(&pod.to_string());
+    remote.wait_until_ready("pod/client");
+
+    for (test, pod, container) in [(log, "log-0", "synod"), (clients, "client", "cli")] {
+        let append =
+            ["exec", pod, "-c", container, "--", "synod", "append", "--endpoint=http://127.0.0.1:7404", pod];
+        let denied = test.try_kubectl(&append).unwrap_err().to_string();
+        assert!(denied.contains("UNAUTHENTICATED"), "{denied}");
+        test.kubectl(&[&append[..], &["--token-file=/run/synod/synod.sock.token"]].concat());
+    }
+    assert_eq!(log.test_entries("log-1"), ["log-0", "client"]);
+
+    (pod["metadata"]["name"], pod["spec"]["hostNetwork"]) = ("on-host".into(), true.into());
+    let rejected =
+        clients.try_kubectl_with_input(&["create", "-f", "-"], pod.to_string().as_bytes()).unwrap_err();
+    assert!(rejected.to_string().contains("excludes hostNetwork"), "{rejected}");
+    let patch = json!({ "spec": { "socket": { "allowedUids": [1000] } } }).to_string();
+    let rejected = log.try_kubectl(&["patch", "paxos", "log", "--type=merge", "-p", &patch]).unwrap_err();
+    assert!(rejected.to_string().contains("excludes socket.allowedUids"), "{rejected}");
+}
