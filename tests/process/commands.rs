@@ -52,9 +52,9 @@ async fn commands_print_expected_output() {
     assert_eq!(status["cluster_id"], cluster.cluster_id.to_string());
     assert_eq!((&status["ready"], &status["last_index"]), (&Value::from(true), &Value::from(8)));
     let members = json(&run_at_socket(socket, &["admin", "members", "-o", "json"]));
-    assert_eq!(members.as_array().unwrap().len(), 3);
+    assert_eq!(members["configuration"]["members"].as_array().unwrap().len(), 3);
     let history = json(&run_at_socket(socket, &["admin", "cluster-history", "-o", "json"]));
-    assert_eq!(history["configurations"][0]["voters"].as_array().unwrap().len(), 3);
+    assert_eq!(history["configurations"][0]["members"].as_array().unwrap().len(), 3);
     for command in [&["status"][..], &["admin", "members"], &["admin", "cluster-history"]] {
         let text = run_at_socket(socket, command);
         assert!(text.contains("n0") && text.lines().all(|line| line.chars().count() <= 80), "{text}");
@@ -192,7 +192,12 @@ fn member_ids(socket: &Path) -> Vec<Value> {
     // The linearizable read waits until this member has applied the last change.
     assert_eq!(run_at_socket(socket, &["read", "--payload-only"]), "kept\n");
     let members = json(&run_at_socket(socket, &["admin", "members", "-o", "json"]));
-    members.as_array().unwrap().iter().map(|member| member["member"].clone()).collect()
+    members["configuration"]["members"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|member| member["member"].clone())
+        .collect()
 }
 
 #[test]

@@ -32,7 +32,7 @@ impl Transfer {
         let status = cluster.query_leader("status")?;
         let leads =
             |pod: &str| Ok(self.args.output.render(|| format!("{pod} leads\n"), &json!({ "leader": pod })));
-        if let Some(to) = self.to.as_deref().filter(|to| status["leader_name"] == **to) {
+        if let Some(to) = self.to.as_deref().filter(|to| leader_name(&status) == Some(to)) {
             return leads(to);
         }
         let (leader, annotation) =
@@ -41,8 +41,8 @@ impl Transfer {
         let next = poll_until(|| {
             let now = cluster.query_leader("status")?;
             let is_another =
-                now["leader_ballot"].is_string() && now["leader_ballot"] != status["leader_ballot"];
-            Ok(is_another.then(|| now["leader_name"].as_str().unwrap_or("another member").to_owned()))
+                now["leader_ballot"].is_object() && now["leader_ballot"] != status["leader_ballot"];
+            Ok(is_another.then(|| leader_name(&now).unwrap_or("another member").to_owned()))
         })?;
         match (next, &self.to) {
             (Some(next), Some(to)) if next != *to => Err(PluginError::Rejected(format!(
@@ -58,13 +58,23 @@ impl Transfer {
     }
 }
 
+fn leader_name(status: &Value) -> Option<&str> {
+    let members = status["configuration"]["members"].as_array()?;
+    members.iter().find(|member| member["member"] == status["leader"])?["name"].as_str()
+}
+
+/// The leader's ballot as `ROUND.MEMBER`.
+fn leader_ballot(status: &Value) -> Option<String> {
+    let ballot = &status["leader_ballot"];
+    Some(format!("{}.{}", ballot["round"], ballot["member"].as_str()?))
+}
+
 /// The leader's pod, and the value of the annotation that requests the transfer.
 fn transfer_request(status: &Value, to: Option<&str>) -> Result<(String, String), String> {
-    let (Some(leader), Some(ballot)) = (status["leader_name"].as_str(), status["leader_ballot"].as_str())
-    else {
+    let (Some(leader), Some(ballot)) = (leader_name(status), leader_ballot(status)) else {
         return Err("no member leads now: there is no leadership to transfer".into());
     };
-    let members = status["members"].as_array().cloned().unwrap_or_default();
+    let members = status["configuration"]["members"].as_array().cloned().unwrap_or_default();
     let others = members.iter().filter(|m| m["voter"] == true && m["name"] != leader);
     let names: Vec<&str> = others.filter_map(|m| m["name"].as_str()).collect();
     match to {
@@ -73,7 +83,7 @@ fn transfer_request(status: &Value, to: Option<&str>) -> Result<(String, String)
         }
         None if names.is_empty() => Err(format!("no member but {leader} votes: none could lead")),
         Some(pod) => Ok((leader.to_owned(), format!("{ballot}/{pod}"))),
-        None => Ok((leader.to_owned(), ballot.to_owned())),
+        None => Ok((leader.to_owned(), ballot)),
     }
 }
 
@@ -139,10 +149,14 @@ mod tests {
     use synod_operator::model::observation::Transfer as TransferRequest;
 
     fn status() -> Value {
-        let member = |name: &str, voter: bool| json!({ "name": name, "voter": voter });
+        let leader = "00000000000000a1";
         json!({
-            "leader_name": "shop-0", "leader_ballot": "3.00000000000000a1",
-            "members": [member("shop-0", true), member("shop-1", true), member("shop-2", false)],
+            "leader": leader, "leader_ballot": { "round": 3, "member": leader },
+            "configuration": { "members": [
+                { "member": leader, "name": "shop-0", "voter": true },
+                { "member": "00000000000000a2", "name": "shop-1", "voter": true },
+                { "member": "00000000000000a3", "name": "shop-2", "voter": false },
+            ] },
         })
     }
 

@@ -320,12 +320,10 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
 fn administer(command: &AdminCommand) -> Result<String, PluginError> {
     match command {
         AdminCommand::Members(args) => {
-            let response = args.cluster.query_leader("admin members")?;
-            Ok(args.output.render(|| tables::members(&response), &response))
+            args.cluster.exec_streaming(&["admin", "members", "-o", args.format()])
         }
         AdminCommand::ClusterHistory(args) => {
-            let response = args.cluster.query_leader("admin cluster-history")?;
-            Ok(args.output.render(|| tables::history(&response), &response))
+            args.cluster.exec_streaming(&["admin", "cluster-history", "-o", args.format()])
         }
         AdminCommand::Grants(Grants { args, release }) => match release {
             Some(name) => {
@@ -502,12 +500,9 @@ impl Cluster {
     }
 }
 
-/// Whether a response to `status`, `members` or `cluster-history` is from a member without a log, such as one with a new disk.
+/// Whether a response to `status` or `admin cluster-history` is from a member without a log, such as one with a new disk.
 fn has_no_log(response: &Value) -> bool {
-    let is_empty = |list: &Value| list.as_array().is_some_and(Vec::is_empty);
-    is_empty(response)
-        || is_empty(&response["configurations"])
-        || response.get("cluster_id").is_some_and(Value::is_null)
+    response["cluster_id"].is_null() && response["configurations"][0].is_null()
 }
 
 /// Quotes a word for a shell.
@@ -523,12 +518,10 @@ mod tests {
     /// After volumes were lost, the member that still has the log is queried.
     #[test]
     fn member_with_a_new_disk_knows_no_log() {
-        for response in [json!([]), json!({ "configurations": [] }), json!({ "cluster_id": null })] {
+        for response in [json!({}), json!({ "configurations": [] }), json!({ "cluster_id": null })] {
             assert!(has_no_log(&response), "{response}");
         }
-        for response in
-            [json!([{ "name": "shop-0" }]), json!({ "configurations": [1] }), json!({ "cluster_id": "6f1c" })]
-        {
+        for response in [json!({ "configurations": [1] }), json!({ "cluster_id": "6f1c" })] {
             assert!(!has_no_log(&response), "{response}");
         }
     }

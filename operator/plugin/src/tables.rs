@@ -222,77 +222,6 @@ pub(super) fn condition<'a>(status: &'a Value, kind: &str) -> Option<&'a Value> 
     status["conditions"].as_array()?.iter().find(|c| c["type"] == kind)
 }
 
-/// Sort key for pod names that puts demo-2 before demo-10.
-fn ordinal_sort_key(name: &Value) -> (usize, String) {
-    let name = name.as_str().unwrap_or_default();
-    (name.len(), name.to_owned())
-}
-
-/// The members, as one of them reports them.
-pub(super) fn members(response: &Value) -> String {
-    let mut list = response.as_array().cloned().unwrap_or_default();
-    list.sort_by_key(|m| ordinal_sort_key(&m["name"]));
-    if list.is_empty() {
-        return "The cluster has not been bootstrapped yet.\n".into();
-    }
-    let mut members = unwrapped_table();
-    members.set_header(vec!["POD", "MEMBER", "ROLE", "CONNECTED", "CAUGHT UP", "STARTS", "ON DISK"]);
-    for m in &list {
-        let role = match (m["leader"].as_bool(), m["voter"].as_bool()) {
-            (Some(true), _) => "leader",
-            (_, Some(true)) => "voter",
-            _ => "learner",
-        };
-        members.add_row(vec![
-            format_scalar(&m["name"]),
-            format_scalar(&m["member"]),
-            role.into(),
-            yes_or_no(&m["connected"]).into(),
-            yes_or_no(&m["caught_up"]).into(),
-            format_scalar(&m["incarnation"]),
-            format_scalar(&m["durable_through"]),
-        ]);
-    }
-    render_table(&members)
-}
-
-/// All configurations and leaderships.
-pub(super) fn history(response: &Value) -> String {
-    let list = |key: &str| response[key].as_array().cloned().unwrap_or_default();
-    let configurations = list("configurations");
-    if configurations.is_empty() {
-        return "The cluster has not been bootstrapped yet.\n".into();
-    }
-    let mut table_of_configurations = table();
-    table_of_configurations.set_header(vec!["VERSION", "SLOT", "IN FORCE FROM", "MEMBERS"]);
-    for c in &configurations {
-        let learners = c["learners"].as_array().cloned().unwrap_or_default();
-        let mut named = c["names"].as_array().cloned().unwrap_or_default();
-        named.sort_by_key(|n| ordinal_sort_key(&n["name"]));
-        let names = named.iter().map(|n| {
-            let learner = learners.contains(&n["member"]);
-            format!("{}{}", format_scalar(&n["name"]), if learner { " (learner)" } else { "" })
-        });
-        let names = names.collect::<Vec<_>>().join(", ");
-        table_of_configurations.add_row(vec![
-            format_scalar(&c["version"]),
-            format_scalar(&c["slot"]),
-            format_scalar(&c["effective_from"]),
-            names,
-        ]);
-    }
-    let mut leaders = table();
-    leaders.set_header(vec!["FENCING EPOCH", "BALLOT", "MEMBER"]);
-    for l in list("leaders") {
-        leaders.add_row(vec![
-            format_scalar(&l["fencing_epoch"]),
-            format_scalar(&l["ballot"]),
-            format_scalar(&l["member"]),
-        ]);
-    }
-    format!("{}\n{}", render_table(&table_of_configurations), render_table(&leaders))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -342,23 +271,5 @@ mod tests {
         let demotion = json!({ "phase": "Forced", "successor": "b", "index": 9 });
         let later = json!({ "restore": restore, "clusterId": "a", "demotion": demotion });
         assert_eq!(succession_lines(&later), "Demotion: Forced at index 9, for the log b\n");
-    }
-
-    #[test]
-    fn cluster_without_configurations_is_not_bootstrapped() {
-        assert!(history(&json!({ "configurations": [], "leaders": [] })).contains("not been bootstrapped"));
-        assert!(members(&json!([])).contains("not been bootstrapped"));
-    }
-
-    #[test]
-    fn history_marks_learners() {
-        let response = json!({
-            "configurations": [{
-                "version": 2, "slot": 9, "effective_from": 73, "learners": ["b"],
-                "names": [{ "member": "b", "name": "demo-1" }, { "member": "a", "name": "demo-0" }],
-            }],
-            "leaders": [{ "fencing_epoch": 1, "ballot": "1.a", "member": "a" }],
-        });
-        assert!(history(&response).contains("demo-0, demo-1 (learner)"));
     }
 }

@@ -33,7 +33,8 @@ pub(crate) struct Binding {
 
 /// One connection of a client, for the generated gRPC clients.
 #[derive(Clone, Debug)]
-pub(crate) struct Transport {
+#[cfg_attr(not(feature = "wire"), allow(unreachable_pub))]
+pub struct Transport {
     pub(crate) channel: Channel,
     pub(crate) binding: Arc<Binding>,
 }

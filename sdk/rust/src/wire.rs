@@ -8,7 +8,7 @@
 use crate::connect::{self, Target};
 use crate::error::status_to_error;
 use crate::events::EventSender;
-use crate::retry::{ATTEMPT_TIMEOUT, deadline_after};
+use crate::retry::{ATTEMPT_TIMEOUT, deadline_after, with_retries};
 use crate::{Client, ConnectError, RequestError};
 use std::path::Path;
 use synod_proto::admin::v1::export_client::ExportClient;
@@ -21,7 +21,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 use tonic::transport::Channel;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
+
+pub use crate::transport::Transport;
 
 /// Returns a channel to the socket at `path`, which connects with the first request and again after it broke.
 ///
@@ -34,6 +36,21 @@ pub fn channel(path: &Path) -> Result<Channel, ConnectError> {
 /// Returns a client of the service that exports the log's slots, on the connection of `client`.
 pub fn export(client: &Client) -> ExportClient<impl GrpcService<Body, ResponseBody = Body> + use<>> {
     ExportClient::new(client.channels.requests.clone())
+}
+
+/// Sends an idempotent request with a generated client, and retries it as the SDK does, within the client's timeout.
+///
+/// # Errors
+/// See [`RequestError`].
+pub async fn call<Q: Clone, A, F>(
+    client: &Client,
+    request: Q,
+    send: impl Fn(Transport, Request<Q>) -> F,
+) -> Result<A, RequestError>
+where
+    F: Future<Output = Result<Response<A>, Status>>,
+{
+    with_retries(client.timeout, request, |request| send(client.channels.requests.clone(), request)).await
 }
 
 /// Converts the status of a failed request into an error.

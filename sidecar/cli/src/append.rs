@@ -8,7 +8,6 @@ use bytes::Bytes;
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
 use indicatif::{ProgressBar, ProgressStyle};
-use serde::Serialize;
 use std::io::{IsTerminal, Read, Write};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -17,6 +16,8 @@ use synod_client::{
     IdempotencyKey, LockToken, NewEntry,
 };
 use synod_log::limits;
+use synod_proto::json::Json;
+use synod_proto::v1::AppendResponse;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 /// Maximum number of lines of standard input that are appended together.
@@ -162,14 +163,6 @@ fn read_bounded(from: impl Read) -> std::io::Result<Bytes> {
     Ok(bytes.into())
 }
 
-#[derive(Serialize)]
-struct Acknowledged {
-    first_index: u64,
-    last_index: u64,
-    /// It had been appended before, under the same key.
-    duplicate: bool,
-}
-
 pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
     let timeout = options.timeout;
     let client = options.socket.client(timeout)?;
@@ -306,8 +299,9 @@ fn print_indexes(
     together: bool,
 ) -> std::io::Result<()> {
     let Appended { first_index, last_index, duplicate, .. } = *appended;
-    let json =
-        |first_index, last_index| serde_json::to_string(&Acknowledged { first_index, last_index, duplicate });
+    let json = |first_index, last_index| {
+        serde_json::to_string(&Json(&AppendResponse { first_index, last_index, duplicate }))
+    };
     match output {
         Format::Text => (first_index..=last_index).try_for_each(|index| writeln!(out, "{index}"))?,
         Format::Json if together => writeln!(out, "{}", json(first_index, last_index)?)?,

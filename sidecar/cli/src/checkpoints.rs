@@ -1,8 +1,9 @@
 //! `checkpoint`: the application's state at an index, for people and scripts.
 
 use super::Format;
-use super::connect::{Member, Socket, print_json, wait_until_active};
-use super::failure::{OutputFailed, print_line, print_stderr};
+use super::connect::{Member, Socket, rpc, wait_until_active};
+use super::failure::{print_line, print_stderr};
+use super::output::{print_change, print_response};
 use super::status::{byte_progress_bar, print, table};
 use super::{stop_signal, units};
 use anyhow::{Context, bail};
@@ -10,10 +11,11 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use comfy_table::presets;
 use indicatif::{ProgressBar, ProgressStyle};
-use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use synod_client::{Checkpoints, Progress};
+use synod_proto::v1;
+use synod_proto::v1::checkpoints_client::CheckpointsClient;
 use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -98,26 +100,6 @@ pub(super) struct Delete {
     output: Format,
 }
 
-#[derive(Serialize)]
-struct Checkpoint {
-    #[serde(skip_serializing_if = "String::is_empty")]
-    name: String,
-    index: u64,
-    length: u64,
-    /// SHA-256 of the state.
-    digest: String,
-    /// On the disk of the member that was asked.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    here: Option<bool>,
-}
-
-impl Checkpoint {
-    fn new(checkpoint: &synod_client::Checkpoint, here: Option<bool>) -> Checkpoint {
-        let synod_client::Checkpoint { index, length, digest } = checkpoint;
-        Checkpoint { name: String::new(), index: *index, length: *length, digest: hex::encode(digest), here }
-    }
-}
-
 impl CommonOptions {
     /// Returns the checkpoint client once the member is active. That wait has a shorter timeout than a transfer
     /// has.
@@ -135,17 +117,13 @@ impl CommonOptions {
         what: &str,
         to_stderr: bool,
     ) -> anyhow::Result<()> {
-        let view = Checkpoint::new(checkpoint, None);
-        let message = format!("{what}: index {}, {} bytes, SHA-256 {}", view.index, view.length, view.digest);
-        let done = || OutputFailed(message.clone());
-        match self.output {
-            _ if to_stderr => {
-                print_stderr(message);
-                Ok(())
-            }
-            Format::Json => print_json(&view).with_context(done),
-            Format::Text => print_line(&message).with_context(done),
+        let synod_client::Checkpoint { index, length, digest } = *checkpoint;
+        let message = format!("{what}: index {index}, {length} bytes, SHA-256 {}", hex::encode(digest));
+        if to_stderr {
+            print_stderr(message);
+            return Ok(());
         }
+        print_change(self.output, message, &v1::Checkpoint { index, length, digest: digest.to_vec().into() })
     }
 }
 
@@ -256,33 +234,25 @@ async fn fetch(Fetch { common, index, file }: Fetch) -> anyhow::Result<()> {
 
 async fn delete(Delete { member, name, output }: Delete) -> anyhow::Result<()> {
     member.client()?.checkpoints().named(&name).delete().await.map_err(|error| member.explain(error))?;
-    match output {
-        Format::Json => print_json(&serde_json::json!({"name": name})),
-        Format::Text => print_line(format_args!("{name:?} has no checkpoints now.")),
-    }
+    print_change(output, format!("{name:?} has no checkpoints now."), &v1::DeleteCheckpointsResponse {})
 }
 
 async fn list(List { member, output }: List) -> anyhow::Result<()> {
-    let checkpoints = member.client()?.checkpoints().timeout(member.timeout());
-    let listed = checkpoints.list_all().await.map_err(|error| member.explain(error))?;
-    let views: Vec<_> = listed
-        .iter()
-        .map(|listed| Checkpoint {
-            name: listed.name.clone(),
-            ..Checkpoint::new(&listed.checkpoint, Some(listed.here))
-        })
-        .collect();
+    let request = v1::ListCheckpointsRequest { all: true, ..Default::default() };
+    let response = rpc!(&member.client()?, CheckpointsClient::list_checkpoints, request).await;
+    let response = response.map_err(|error| member.explain(error))?;
     if output == Format::Json {
-        return print_json(&views);
+        return print_response(&response);
     }
-    if views.is_empty() {
+    if response.checkpoints.is_empty() {
         return print_line("No checkpoint was saved yet: none holds back trimming.");
     }
     let mut table = table(presets::NOTHING);
     table.set_header(vec!["NAME", "INDEX", "BYTES", "HERE", "SHA-256"]);
-    for Checkpoint { name, index, length, digest, here } in views {
-        let here = if here == Some(true) { "yes" } else { "no" };
-        let digest = format!("{}...", digest.get(..16).unwrap_or_default());
+    for v1::ListedCheckpoint { name, checkpoint, here } in response.checkpoints {
+        let v1::Checkpoint { index, length, digest } = checkpoint.unwrap_or_default();
+        let here = if here { "yes" } else { "no" };
+        let digest = format!("{}...", hex::encode(digest).get(..16).unwrap_or_default());
         table.add_row(vec![name, index.to_string(), length.to_string(), here.to_owned(), digest]);
     }
     print(&table)

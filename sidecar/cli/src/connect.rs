@@ -247,19 +247,24 @@ pub(super) fn parse_digest(text: &str) -> Result<[u8; 32], String> {
     digest.map_err(|_| "a genesis digest has 64 hexadecimal digits; `status -o json` shows it".to_owned())
 }
 
-/// Adds bytes to a JSON object as `text` or `base64`, as over HTTP.
-pub(super) fn with_payload(mut json: serde_json::Value, bytes: &[u8]) -> serde_json::Value {
-    let mut payload = serde_json::json!(synod_api::payload_json::Payload::new(bytes));
-    if let Some((fields, payload)) = json.as_object_mut().zip(payload.as_object_mut()) {
-        fields.retain(|_, value| !value.is_null());
-        fields.append(payload);
-    }
-    json
-}
-
 /// Prints a value as indented JSON.
 pub(super) fn print_json(value: &impl serde::Serialize) -> anyhow::Result<()> {
     use std::io::Write;
     let text = serde_json::to_string_pretty(value).context("cannot print the response")?;
     Ok(writeln!(std::io::stdout().lock(), "{}", escape_output(text))?)
 }
+
+/// The largest response that [`rpc`] accepts, as in the SDKs.
+pub(super) const MAX_RESPONSE_BYTES: usize = 8 << 20;
+
+/// Calls a method of a generated client with retries, for a command that prints the whole response. It is a macro because the
+/// generated clients share no trait.
+macro_rules! rpc {
+    ($client:expr, $service:ident::$method:ident, $request:expr) => {
+        synod_client::wire::call($client, $request, |transport, request| async {
+            let service = $service::new(transport);
+            service.max_decoding_message_size($crate::connect::MAX_RESPONSE_BYTES).$method(request).await
+        })
+    };
+}
+pub(super) use rpc;

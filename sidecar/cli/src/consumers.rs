@@ -1,15 +1,17 @@
 //! `consumer`: durable named positions, for people and scripts.
 
-use super::connect::{Member, print_json};
+use super::connect::rpc;
 use super::failure::{OutputFailed, print_line};
-use super::status::{print, table};
+use super::output::{print_change, print_item, print_response};
+use super::status::{Options, print, table};
 use super::{Format, subscribe, units};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use comfy_table::presets;
-use serde::Serialize;
 use std::time::Duration;
-use synod_client::{Consistency, Consumers, RegisterOptions};
+use synod_client::Client;
+use synod_proto::v1;
+use synod_proto::v1::consumers_client::ConsumersClient;
 
 /// Durable named positions in the log. The log is never trimmed past the slowest one, so a reader that goes by
 /// its position finds every entry after it, however long it was away. Delete a consumer that is no longer used,
@@ -22,7 +24,9 @@ pub(super) enum Command {
     /// consumer when it succeeds.
     Subscribe(Box<subscribe::Options>),
     /// List the consumers: the position and the lag of each.
-    List(List),
+    List(Options),
+    /// Show the position and the lag of one consumer.
+    Get(Target),
     /// Register a consumer where the log begins, or at an index; prints its position.
     Register(Register),
     /// Record that a consumer has processed every entry up to an index; prints its position.
@@ -34,24 +38,9 @@ pub(super) enum Command {
 }
 
 #[derive(Clone, Debug, Args)]
-struct CommonOptions {
-    #[command(flatten)]
-    member: Member,
-    /// text for people, json for programs.
-    #[arg(short, long, value_enum, default_value_t = Format::Text)]
-    output: Format,
-}
-
-#[derive(Clone, Debug, Args)]
-pub(super) struct List {
-    #[command(flatten)]
-    common: CommonOptions,
-}
-
-#[derive(Clone, Debug, Args)]
 pub(super) struct Register {
     #[command(flatten)]
-    common: CommonOptions,
+    common: Options,
     /// The consumer's name, 1 to 253 bytes, no control characters.
     #[arg(value_name = "NAME")]
     name: String,
@@ -67,7 +56,7 @@ pub(super) struct Register {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Advance {
     #[command(flatten)]
-    common: CommonOptions,
+    common: Options,
     /// The consumer's name.
     #[arg(value_name = "NAME")]
     name: String,
@@ -79,7 +68,7 @@ pub(super) struct Advance {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Seek {
     #[command(flatten)]
-    common: CommonOptions,
+    common: Options,
     /// The consumer's name.
     #[arg(value_name = "NAME")]
     name: String,
@@ -91,95 +80,78 @@ pub(super) struct Seek {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Target {
     #[command(flatten)]
-    common: CommonOptions,
+    common: Options,
     /// The consumer's name.
     #[arg(value_name = "NAME")]
     name: String,
 }
 
-#[derive(Serialize)]
-struct ConsumerJson {
-    name: String,
-    /// It is done with every entry up to it.
-    index: u64,
-    /// Number of entries after its position.
-    lag: u64,
-    /// Milliseconds that it may be inactive before it is removed; absent if it does not expire.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    expiry_ms: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct ConsumerListJson {
-    first_index: u64,
-    last_index: u64,
-    consumers: Vec<ConsumerJson>,
-}
-
-#[derive(Serialize)]
-struct Position<'a> {
-    name: &'a str,
-    index: u64,
-}
-
-impl CommonOptions {
-    fn consumers(&self) -> anyhow::Result<Consumers> {
-        Ok(self.member.client()?.consumers())
-    }
-
-    fn print_result(&self, name: &str, index: u64) -> anyhow::Result<()> {
-        let done = || OutputFailed(format!("the position of {name} is {index}"));
-        match self.output {
-            Format::Json => print_json(&Position { name, index }).with_context(done),
-            Format::Text => print_line(index).with_context(done),
-        }
-    }
-}
-
 pub(super) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Subscribe(options) => subscribe::run(*options).await,
-        Command::List(List { common }) => list(&common).await,
+        Command::List(common) => common.with_client(list).await,
+        Command::Get(Target { common, name }) => {
+            common.with_client(async |client, output| get(client, name, output).await).await
+        }
         Command::Register(Register { common, name, index, expiry }) => {
-            let options = RegisterOptions { index, expiry };
-            let position = common.consumers()?.register_with(&name, options).await;
-            common.print_result(&name, position.map_err(|error| common.member.explain(error))?.index)
+            let request = v1::RegisterConsumerRequest {
+                name: name.clone(),
+                index,
+                expiry: expiry.map(synod_proto::duration),
+            };
+            let response = rpc!(&common.member.client()?, ConsumersClient::register_consumer, request)
+                .await
+                .map_err(|error| common.member.explain(error))?;
+            print_position(&name, response.index, &response, common.output)
         }
         Command::Advance(Advance { common, name, index }) => {
-            let position = common.consumers()?.advance(&name, index).await;
-            common.print_result(&name, position.map_err(|error| common.member.explain(error))?)
+            let request = v1::AdvanceConsumerRequest { name: name.clone(), index };
+            let response = rpc!(&common.member.client()?, ConsumersClient::advance_consumer, request)
+                .await
+                .map_err(|error| common.member.explain(error))?;
+            print_position(&name, response.index, &response, common.output)
         }
         Command::Seek(Seek { common, name, index }) => {
-            let position = common.consumers()?.seek(&name, index).await;
-            common.print_result(&name, position.map_err(|error| common.member.explain(error))?)
+            let request = v1::SeekConsumerRequest { name: name.clone(), index: Some(index) };
+            let response = rpc!(&common.member.client()?, ConsumersClient::seek_consumer, request)
+                .await
+                .map_err(|error| common.member.explain(error))?;
+            print_position(&name, response.index, &response, common.output)
         }
-        Command::Delete(Target { common, name }) => {
-            common.consumers()?.delete(&name).await.map_err(|error| common.member.explain(error))
+        Command::Delete(Target { common: Options { member, output }, name }) => {
+            member.client()?.consumers().delete(&name).await.map_err(|error| member.explain(error))?;
+            print_change(output, format!("consumer {name} is deleted"), &v1::DeleteConsumerResponse {})
         }
     }
 }
 
-async fn list(common: &CommonOptions) -> anyhow::Result<()> {
-    let list = common.consumers()?.list(Consistency::Linearizable).await;
-    let list = list.map_err(|error| common.member.explain(error))?;
-    let consumers = list.consumers.into_iter().map(|consumer| ConsumerJson {
-        lag: consumer.lag,
-        expiry_ms: consumer.expiry.map(units::millis),
-        name: consumer.name,
-        index: consumer.index,
-    });
-    let consumers: Vec<ConsumerJson> = consumers.collect();
-    let (first_index, last_index) = (list.first_index, list.last_index);
-    if common.output == Format::Json {
-        return print_json(&ConsumerListJson { first_index, last_index, consumers });
+fn print_position(name: &str, index: u64, response: &impl prost::Name, output: Format) -> anyhow::Result<()> {
+    let printed = if output == Format::Json { print_item(response) } else { print_line(index) };
+    printed.with_context(|| OutputFailed(format!("the position of {name} is {index}")))
+}
+
+async fn get(client: &Client, name: String, output: Format) -> anyhow::Result<()> {
+    let request = v1::GetConsumerRequest { name, consistency: None };
+    let response = rpc!(client, ConsumersClient::get_consumer, request).await?;
+    if output == Format::Json { print_response(&response) } else { print_table(response.consumer.as_slice()) }
+}
+
+async fn list(client: &Client, output: Format) -> anyhow::Result<()> {
+    let response = rpc!(client, ConsumersClient::list_consumers, v1::ListConsumersRequest::default()).await?;
+    match output {
+        Format::Json => print_response(&response),
+        Format::Text if response.consumers.is_empty() => {
+            print_line("No consumer is registered: none holds back trimming.")
+        }
+        Format::Text => print_table(&response.consumers),
     }
-    if consumers.is_empty() {
-        return print_line("No consumer is registered: none holds back trimming.");
-    }
+}
+
+fn print_table(consumers: &[v1::Consumer]) -> anyhow::Result<()> {
     let mut table = table(presets::NOTHING);
-    table.set_header(vec!["NAME", "POSITION", "LAG"]);
-    for ConsumerJson { name, index, lag, .. } in consumers {
-        table.add_row(vec![name, index.to_string(), lag.to_string()]);
+    table.set_header(["NAME", "POSITION", "LAG"]);
+    for v1::Consumer { name, index, lag, .. } in consumers {
+        table.add_row([name.clone(), index.to_string(), lag.to_string()]);
     }
     print(&table)
 }

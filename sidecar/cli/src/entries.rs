@@ -13,12 +13,12 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use std::io::Write;
 use std::pin::Pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use synod_api::entry_json::JsonEntry;
 use synod_client::{
     Client, Consistency, Entry, Query, ReadOptions as ClientReadOptions, Reason, RequestError, Start,
     SubscribeOptions, Tombstone, Until,
 };
 use synod_paxos::Time;
+use synod_proto::json::Json;
 use synod_proto::v1;
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -281,7 +281,7 @@ pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat
         }
         EntryFormat::As(Format::Text) => writeln!(out, "{}\t{}", entry.index, entry_text(entry)),
         EntryFormat::As(Format::Json) => {
-            writeln!(out, "{}", escape_output(serde_json::to_string(&entry_json(entry))?))
+            writeln!(out, "{}", escape_output(serde_json::to_string(&Json(&entry_message(entry.clone())))?))
         }
         EntryFormat::TextWithGrant => {
             let grant = entry.grant.as_deref().unwrap_or("(local)");
@@ -312,17 +312,25 @@ pub(super) fn log_time(time: SystemTime) -> Option<Time> {
     u64::try_from(time.duration_since(UNIX_EPOCH).ok()?.as_micros()).ok().map(Time)
 }
 
-pub(super) fn entry_json(entry: &Entry) -> JsonEntry {
+fn entry_message(entry: Entry) -> v1::Entry {
     let tombstone = match entry.tombstone {
         None => v1::Tombstone::Unspecified,
         Some(Tombstone::Delete) => v1::Tombstone::Delete,
         Some(Tombstone::Erase) => v1::Tombstone::Erase,
         Some(Tombstone::Idle) => v1::Tombstone::Idle,
     };
-    JsonEntry::new(entry.index, &entry.payload, entry.time.and_then(log_time), entry.headers.clone())
-        .with_tags(entry.event_type.clone(), entry.tags.clone())
-        .with_grant(entry.grant.clone())
-        .with_markers(tombstone, entry.redacted)
-        .with_system(entry.system, entry.redaction_marker)
-        .with_due_time(entry.due_time.and_then(log_time))
+    v1::Entry {
+        index: entry.index,
+        payload: entry.payload,
+        time: entry.time.map(Into::into),
+        headers: entry.headers,
+        r#type: entry.event_type.unwrap_or_default(),
+        tags: entry.tags,
+        grant: entry.grant.unwrap_or_default(),
+        tombstone: tombstone.into(),
+        redacted: entry.redacted,
+        due_time: entry.due_time.map(Into::into),
+        system: entry.system,
+        redaction_marker: entry.redaction_marker,
+    }
 }

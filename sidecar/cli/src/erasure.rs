@@ -9,7 +9,6 @@ use clap::Subcommand;
 use serde_json::json;
 use std::time::{Duration, SystemTime};
 use synod_api::retention_status::format_wait;
-use synod_api::views;
 use synod_proto::admin::v1::PurgeRequest;
 use synod_proto::v1::CopyStatus;
 
@@ -56,7 +55,7 @@ async fn status(index: Option<u64>, options: &Options) -> anyhow::Result<()> {
             "time": humantime::format_rfc3339_seconds(SystemTime::now()).to_string(),
             "index": index,
             "complete": is_complete,
-            "copies": Vec::from_iter(purge.copies.iter().map(|copy| views::copy_status(copy, index))),
+            "copies": Vec::from_iter(purge.copies.iter().map(|copy| copy_receipt(copy, index))),
         }));
     }
     print_line(match is_complete {
@@ -67,8 +66,23 @@ async fn status(index: Option<u64>, options: &Options) -> anyhow::Result<()> {
     purge.copies.iter().try_for_each(|copy| print_line(describe(copy, index)))
 }
 
+/// The state of a copy, for the deletions up to `index`.
+fn copy_state(copy: &CopyStatus, index: u64) -> &'static str {
+    match (copy.clean_through >= index, copy.unknown) {
+        (true, _) => "clean",
+        (false, true) => "unknown",
+        (false, false) => "pending",
+    }
+}
+
+fn copy_receipt(copy: &CopyStatus, index: u64) -> serde_json::Value {
+    let mut receipt = synod_proto::json::to_value(copy);
+    receipt["state"] = copy_state(copy, index).into();
+    receipt
+}
+
 fn describe(copy: &CopyStatus, index: u64) -> String {
-    let line = format!("{:8} {} {}", views::copy_state(copy, index), copy.kind, copy.name);
+    let line = format!("{:8} {} {}", copy_state(copy, index), copy.kind, copy.name);
     let due = match copy.due_in_ms {
         _ if copy.clean_through >= index => return line,
         None => "no deadline".to_owned(),

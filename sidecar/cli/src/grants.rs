@@ -1,13 +1,12 @@
 //! `grants`: what remote clients hold in the log, through the socket in a member's data directory.
 
+use crate::Format;
 use crate::admin_request::Options;
-use crate::connect::print_json;
 use crate::failure::print_line;
+use crate::output::print_response;
 use crate::status::{print, table};
-use crate::{Format, units};
 use clap::Subcommand;
 use comfy_table::presets;
-use serde_json::{Value, json};
 use std::time::Duration;
 use synod_proto::admin::v1::{GrantUsage, ListGrantsRequest, ReleaseGrantRequest};
 
@@ -33,22 +32,19 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::List(options) => {
             let mut admin = options.member.admin()?;
-            let grants = options
-                .send(ListGrantsRequest {}, async |request| admin.list_grants(request).await)
-                .await?
-                .grants;
+            let response =
+                options.send(ListGrantsRequest {}, async |request| admin.list_grants(request).await).await?;
             match options.output {
-                Format::Json => print_json(&json!({"grants": Vec::from_iter(grants.iter().map(to_json))})),
-                Format::Text if grants.is_empty() => print_line("There are no grants."),
-                Format::Text => print_table(&grants),
+                Format::Json => print_response(&response),
+                Format::Text if response.grants.is_empty() => print_line("There are no grants."),
+                Format::Text => print_table(&response.grants),
             }
         }
         Command::Release { name, force, options } => {
             let (mut admin, request) = (options.member.admin()?, ReleaseGrantRequest { name, force });
-            let released =
-                options.send(request, async |request| admin.release_grant(request).await).await?.released;
-            match (options.output, released) {
-                (Format::Json, released) => print_json(&json!({"released": released.as_ref().map(to_json)})),
+            let response = options.send(request, async |request| admin.release_grant(request).await).await?;
+            match (options.output, response.released.clone()) {
+                (Format::Json, _) => print_response(&response),
                 (Format::Text, None) => print_line(
                     "No grant with this name holds anything: `synod admin grants list` shows them.",
                 ),
@@ -61,24 +57,6 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
 /// For how long a grant has held back retention, and its limit.
 fn hold(grant: &GrantUsage) -> [Option<Duration>; 2] {
     [grant.retention_hold, grant.retention_hold_limit].map(|span| synod_proto::span(&span?))
-}
-
-fn to_json(grant: &GrantUsage) -> Value {
-    let [held, limit] = hold(grant).map(|span| span.map(units::millis));
-    json!({
-        "name": grant.name,
-        "revoked": grant.revoked,
-        "session_rows": grant.session_rows,
-        "consumers": grant.consumers,
-        "queues": grant.queues,
-        "queue_rows": grant.queue_rows,
-        "checkpoints": grant.checkpoints,
-        "lock_rows": grant.lock_rows,
-        "schedules": grant.schedules,
-        "pending_deletions": grant.pending_deletions,
-        "retention_hold_ms": held,
-        "retention_hold_limit_ms": limit,
-    })
 }
 
 fn print_table(grants: &[GrantUsage]) -> anyhow::Result<()> {

@@ -23,6 +23,7 @@ mod lock;
 mod logging;
 mod loopback;
 mod offline;
+mod output;
 mod proxy;
 mod purge;
 mod queue;

@@ -1,14 +1,13 @@
 //! `lock`: runs a command under a lock, or shows who holds it.
 
 use crate::child::Watchdog;
-use crate::connect::with_payload;
 use crate::escape::escape_bytes;
 use crate::failure::{print_line, print_staleness, print_stderr};
+use crate::output::{print_item, print_response};
 use crate::{Format, status, stop_signal, units};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use futures::TryStreamExt;
-use serde_json::json;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -16,6 +15,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Stdio;
 use std::time::Duration;
 use synod_client::{Client, Consistency, LockEvent, LockHolder, LockOptions};
+use synod_proto::v1;
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
@@ -92,6 +92,9 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
 
 async fn get(client: &Client, name: &str, output: Format) -> anyhow::Result<()> {
     let held = client.lock(name).get(Consistency::Linearizable).await?;
+    if output == Format::Json {
+        return print_response(&v1::GetLockResponse { lock: held.as_ref().map(lock_message) });
+    }
     if held.is_none() {
         print_stderr(format_args!("synod: the lock {name} is free"));
     }
@@ -151,7 +154,14 @@ async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<
     client.locks_with_prefix(prefix, Consistency::Linearizable).await?;
     let print_ended = |name: &String| match output {
         Format::Text => print_line(format_args!("{name}\t0\t0\t")),
-        Format::Json => print_line(json!({"name": name, "token": 0, "ended": true})),
+        Format::Json => {
+            let lock = Some(v1::Lock { name: name.clone(), ..v1::Lock::default() });
+            print_item(&v1::LockChange { lock, ended: true })
+        }
+    };
+    let print_acquired = |lock: &LockHolder| match output {
+        Format::Text => print(lock, output),
+        Format::Json => print_item(&v1::LockChange { lock: Some(lock_message(lock)), ended: false }),
     };
     let (mut events, mut tokens, mut is_stale) =
         (client.watch_locks(prefix), BTreeMap::<String, u64>::new(), false);
@@ -169,12 +179,10 @@ async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<
                 );
                 let has_changed = |name: &String| former.get(name) != tokens.get(name);
                 former.keys().filter(|name| has_changed(name)).try_for_each(print_ended)?;
-                held.iter()
-                    .filter(|lock| has_changed(&lock.name))
-                    .try_for_each(|lock| print(lock, output))?;
+                held.iter().filter(|lock| has_changed(&lock.name)).try_for_each(print_acquired)?;
             }
             LockEvent::Acquired(lock) => {
-                print(&lock, output)?;
+                print_acquired(&lock)?;
                 tokens.insert(lock.name, lock.token);
             }
             LockEvent::Ended(lock) => {
@@ -187,13 +195,15 @@ async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<
     Ok(())
 }
 
-fn print(
-    LockHolder { name, token, holder, value, ttl, waiters, .. }: &LockHolder,
-    output: Format,
-) -> anyhow::Result<()> {
-    let json = json!({"name": name, "token": token, "holder": holder, "ttl_ms": units::millis(*ttl), "waiters": waiters});
+fn lock_message(lock: &LockHolder) -> v1::Lock {
+    let LockHolder { name, token, holder, value, ttl, waiters, .. } = lock.clone();
+    v1::Lock { name, token, holder, value, ttl: Some(synod_proto::duration(ttl)), waiters }
+}
+
+fn print(lock: &LockHolder, output: Format) -> anyhow::Result<()> {
+    let LockHolder { name, token, value, waiters, .. } = lock;
     match output {
         Format::Text => print_line(format_args!("{name}\t{token}\t{waiters}\t{}", escape_bytes(value))),
-        Format::Json => print_line(with_payload(json, value)),
+        Format::Json => print_item(&lock_message(lock)),
     }
 }

@@ -10,11 +10,12 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
-use synod_api::entry_json::JsonEntry;
 use synod_log::history::{Manifest, Range, Source, Storage};
 use synod_log::state_machine::SystemState;
 use synod_log::value::LogEntry;
+use synod_member::replica::entry_messages;
 use synod_paxos::{Ballot, DurableState, Index};
+use synod_proto::json::Json;
 
 use synod_member::maintenance::checkpoints::{self, Integrity};
 use synod_member::maintenance::sealing::{self, Disks};
@@ -454,7 +455,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
             continue;
         };
         // Convert to an I/O error, so that a closed pipe is recognised and ignored.
-        serde_json::to_writer(&mut out, &JsonEntry::from_logged(index.0, &LogEntry { time, entry }))
+        serde_json::to_writer(&mut out, &Json(&entry_messages::entry(index.0, LogEntry { time, entry })))
             .map_err(std::io::Error::from)?;
         out.write_all(b"\n")?;
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use futures::TryStreamExt;
 use serde::Serialize;
 use std::io::Write;
-use synod_api::views;
+use synod_paxos::MemberId;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Options {
@@ -47,7 +47,8 @@ impl Role {
 pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let client = options.member.client()?;
     let role = synod_client::wire::role(&client).await.map_err(|error| options.member.explain(error))?;
-    let (leads, fencing_epoch, leader) = (role.leads, role.fencing_epoch, role.leader.map(views::member));
+    let (leads, fencing_epoch, leader) =
+        (role.leads, role.fencing_epoch, role.leader.map(|id| MemberId(id).to_string()));
     let mut printed = Role { leads, fencing_epoch, leader };
     printed.print(options.output)?;
     if !options.follow {
@@ -58,7 +59,8 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
         // The stream begins without an epoch if the member has just fallen silent.
         let fencing_epoch =
             if role.leads { role.fencing_epoch } else { role.fencing_epoch.max(printed.fencing_epoch) };
-        let role = Role { leads: role.leads, fencing_epoch, leader: role.leader.map(views::member) };
+        let role =
+            Role { leads: role.leads, fencing_epoch, leader: role.leader.map(|id| MemberId(id).to_string()) };
         if role != printed {
             role.print(options.output)?;
             printed = role;

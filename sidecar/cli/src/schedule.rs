@@ -1,15 +1,16 @@
-//! `schedule`. The JSON has the fields that it has over HTTP.
+//! `schedule`.
 
 use crate::Format;
-use crate::connect::{print_json, with_payload};
-use crate::failure::print_done;
+use crate::connect::rpc;
+use crate::output::{print_change, print_response};
 use crate::status::{Options, print, table};
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use comfy_table::presets;
-use serde_json::{Value, json};
-use std::time::SystemTime;
-use synod_client::{Consistency, MissedTicks, NewEntry, Schedule, ScheduleConfig};
+use synod_client::Client;
+use synod_proto::Timestamp;
+use synod_proto::v1::schedules_client::SchedulesClient;
+use synod_proto::v1::{self, MissedTicks};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
@@ -68,84 +69,70 @@ enum Missed {
 }
 
 pub(super) async fn run(command: Command) -> anyhow::Result<()> {
-    let Options { member, output } = match &command {
+    let options = match &command {
         Command::List(options) => options.clone(),
         Command::Put(Put { target, .. }) | Command::Get(target) | Command::Delete(target) => {
             target.options.clone()
         }
     };
-    let (client, explain) = (member.client()?, |error| member.explain(error));
-    let done =
-        |text: String, json: Value| if output == Format::Text { print_done(text) } else { print_done(json) };
+    options.with_client(async |client, output| execute(client, command, output).await).await
+}
+
+async fn execute(client: &Client, command: Command, output: Format) -> anyhow::Result<()> {
     match command {
-        Command::Put(Put {
-            cron,
-            time_zone,
-            missed,
-            skip_if_unfinished_in,
-            event_type,
-            tags,
-            target: Target { name, .. },
-            payload,
-        }) => {
-            let entry = NewEntry { event_type, tags, ..NewEntry::new(payload.unwrap_or_default()) };
-            let missed = match missed {
-                Missed::Skip => MissedTicks::Skip,
-                Missed::Once => MissedTicks::Once,
-                Missed::All => MissedTicks::All,
-            };
-            let created = client
-                .put_schedule(&name, ScheduleConfig { cron, time_zone, entry, missed, skip_if_unfinished_in })
-                .await
-                .map_err(explain)?;
-            done(
-                format!("schedule {name} is {}", if created { "created" } else { "updated" }),
-                json!({"created": created}),
-            )
-        }
+        Command::Put(options) => put(client, options, output).await,
         Command::List(_) => {
-            let all = Vec::from_iter(
-                client.schedules(Consistency::Linearizable).await.map_err(explain)?.iter().map(to_json),
-            );
-            if output == Format::Text { print_table(&all) } else { print_json(&json!({"schedules": all})) }
+            let request = v1::ListSchedulesRequest::default();
+            let response = rpc!(client, SchedulesClient::list_schedules, request).await?;
+            if output == Format::Json { print_response(&response) } else { print_table(response.schedules) }
         }
         Command::Get(Target { name, .. }) => {
-            let schedule = to_json(&client.schedule(name, Consistency::Linearizable).await.map_err(explain)?);
-            if output == Format::Text { print_table(&[schedule]) } else { print_json(&schedule) }
+            let request = v1::GetScheduleRequest { name, consistency: None };
+            let response = rpc!(client, SchedulesClient::get_schedule, request).await?;
+            if output == Format::Json { print_response(&response) } else { print_table(response.schedule) }
         }
         Command::Delete(Target { name, .. }) => {
-            client.delete_schedule(&name).await.map_err(explain)?;
-            done(format!("schedule {name} is deleted"), json!({}))
+            client.delete_schedule(&name).await?;
+            print_change(output, format!("schedule {name} is deleted"), &v1::DeleteScheduleResponse {})
         }
     }
 }
 
-fn to_json(Schedule { name, config, next_time, last_time, last_index, .. }: &Schedule) -> Value {
-    let format = |time: SystemTime| humantime::format_rfc3339_seconds(time).to_string();
-    let json = json!({
-        "name": name,
-        "cron": config.cron,
-        "time_zone": config.time_zone,
-        "missed": format!("{:?}", config.missed).to_lowercase(),
-        "skip_if_unfinished_in": config.skip_if_unfinished_in,
-        "type": config.entry.event_type.as_deref().unwrap_or_default(),
-        "tags": config.entry.tags,
-        "headers": config.entry.headers,
-        "next_time": next_time.map(format),
-        "last_time": last_time.map(format),
-        "last_index": last_index,
-    });
-    with_payload(json, &config.entry.payload)
+async fn put(client: &Client, options: Put, output: Format) -> anyhow::Result<()> {
+    let entry = v1::NewEntry {
+        payload: options.payload.unwrap_or_default().into(),
+        r#type: options.event_type.unwrap_or_default(),
+        tags: options.tags,
+        ..v1::NewEntry::default()
+    };
+    let missed = match options.missed {
+        Missed::Skip => MissedTicks::Skip,
+        Missed::Once => MissedTicks::Once,
+        Missed::All => MissedTicks::All,
+    };
+    let config = v1::ScheduleConfig {
+        cron: options.cron,
+        time_zone: options.time_zone,
+        entry: Some(entry),
+        missed: missed.into(),
+        skip_if_unfinished_in: options.skip_if_unfinished_in.unwrap_or_default(),
+    };
+    let name = options.target.name;
+    let request = v1::PutScheduleRequest { name: name.clone(), config: Some(config) };
+    let response = rpc!(client, SchedulesClient::put_schedule, request).await?;
+    let state = if response.created { "created" } else { "updated" };
+    print_change(output, format!("schedule {name} is {state}"), &response)
 }
 
-fn print_table(schedules: &[Value]) -> anyhow::Result<()> {
+fn print_table(schedules: impl IntoIterator<Item = v1::Schedule>) -> anyhow::Result<()> {
+    let format = |time: Option<Timestamp>| {
+        time.map_or_else(|| "-".to_owned(), |time| Timestamp { nanos: 0, ..time }.to_string())
+    };
     let mut table = table(presets::NOTHING);
     table.set_header(["NAME", "CRON", "TIME ZONE", "LAST TICK", "NEXT TICK"]);
-    for schedule in schedules {
-        table.add_row(
-            ["name", "cron", "time_zone", "last_time", "next_time"]
-                .map(|field| schedule[field].as_str().unwrap_or("-")),
-        );
+    for v1::Schedule { name, config, last_time, next_time, .. } in schedules {
+        let config = config.unwrap_or_default();
+        table.add_row([name, config.cron, config.time_zone, format(last_time), format(next_time)]);
     }
     print(&table)
 }

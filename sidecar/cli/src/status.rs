@@ -1,17 +1,22 @@
 //! `status`, `members` and `cluster-history`: what fits a terminal of 80 columns.
 
 use super::Format;
-use super::connect::{Member, print_json};
+use super::connect::Member;
 use super::escape::escape_output;
 use super::failure::print_line;
+use super::output::print_response;
 use clap::Args;
 use comfy_table::{ContentArrangement, Table, TableStyle, presets};
 use indicatif::{HumanBytes, ProgressBar, ProgressStyle};
 use std::io::Write;
 use std::time::Duration;
 use synod_api::retention_status::format_wait;
-use synod_api::views::{self, History, Status};
-use synod_proto::v1::{HistoryStatus, MissingFile, PurgeStatus, TieringStatus};
+use synod_client::Client;
+use synod_paxos::MemberId;
+use synod_proto::v1::{
+    Configuration, ConfiguredMember, HistoryStatus, MissingFile, PeerStatus, PurgeStatus, SpaceLevel,
+    StatusResponse, TieringStatus,
+};
 
 const WIDTH: u16 = 80;
 
@@ -22,6 +27,21 @@ pub(super) struct Options {
     /// text for people, json for programs.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub(super) output: Format,
+}
+
+impl Options {
+    /// Runs a command with a client, and adds advice to its error.
+    pub(super) async fn with_client(
+        &self,
+        command: impl AsyncFnOnce(&Client, Format) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        command(&self.member.client()?, self.output).await.map_err(|error| self.member.explain(error))
+    }
+}
+
+/// The word for a value of one of the API's enums.
+pub(super) fn enum_word(value: impl std::fmt::Debug) -> String {
+    format!("{value:?}").to_lowercase()
 }
 
 pub(super) fn table(style: TableStyle) -> Table {
@@ -45,43 +65,45 @@ fn yes_or_no(value: bool) -> &'static str {
     if value { "yes" } else { "no" }
 }
 
-pub(super) async fn fetch_status(options: &Options) -> anyhow::Result<synod_proto::v1::StatusResponse> {
+pub(super) async fn fetch_status(options: &Options) -> anyhow::Result<StatusResponse> {
     let status = synod_client::wire::status(&options.member.client()?).await;
     status.map_err(|error| options.member.explain(error))
 }
 
 pub(super) async fn status(options: Options) -> anyhow::Result<()> {
-    let response = fetch_status(&options).await?;
-    let status = Status::from(&response);
+    let status = fetch_status(&options).await?;
     if options.output == Format::Json {
-        return print_json(&status);
+        return print_response(&status);
     }
     let mut table = table(presets::NOTHING);
     let mut row = |name: &str, value: String| {
         table.add_row(vec![name.to_owned(), value]);
     };
-    row("Member", format!("{} ({})", status.member, status.name));
+    row("Member", format!("{} ({})", MemberId(status.member), status.name));
     let ready = if status.ready { "ready".to_owned() } else { format!("not ready: {}", status.reason) };
-    row("State", format!("{}, {ready}", status.state));
+    row("State", format!("{}, {ready}", enum_word(status.state())));
     if status.demoted {
         row("Writes", "rejected: the log is demoted; see `synod admin demotion status`".to_owned());
     }
     if !status.damage.is_empty() {
         row("Damage", status.damage.clone());
     }
-    row("Role", status.role.to_owned());
-    let leader = match (&status.leader, &status.leader_name) {
-        (Some(id), Some(name)) => format!("{id} ({name})"),
-        (Some(id), None) => id.clone(),
-        (None, _) => "none known".to_owned(),
+    row("Role", enum_word(status.role()));
+    let leader = match status.leader {
+        Some(id) => format!("{} ({})", MemberId(id), name_of(&status, id)),
+        None => "none known".to_owned(),
     };
     row("Leader", leader);
     replication_rows(&status, &mut row);
     row("Fencing epoch", status.fencing_epoch.to_string());
-    row("Cluster", status.cluster_id.unwrap_or_else(|| "none".to_owned()));
+    row(
+        "Cluster",
+        uuid::Uuid::from_slice(&status.cluster_id).map_or_else(|_| "none".to_owned(), |id| id.to_string()),
+    );
     if let Some(configuration) = &status.configuration {
         let pending = if status.configuration_in_force { "" } else { ", not in force yet" };
-        let (voters, learners) = (configuration.voters.len(), configuration.learners.len());
+        let voters = configuration.members.iter().filter(|member| member.voter).count();
+        let learners = configuration.members.len() - voters;
         row(
             "Configuration",
             format!(
@@ -95,16 +117,16 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
     row("Last index", status.last_index.to_string());
     row("Chosen slots", format!("{} (on disk {})", status.chosen_through, status.durable_through));
     if let Some(disk) = &status.disk {
-        let space_level = match disk.space_level {
-            "low" => ", low: make the volume larger or lower the retention",
-            "full" => ", full: appends are rejected",
-            "spent" => ", full: half of the reserve is used up",
+        let space_level = match disk.space_level() {
+            SpaceLevel::Low => ", low: make the volume larger or lower the retention",
+            SpaceLevel::Full => ", full: appends are rejected",
+            SpaceLevel::Spent => ", full: half of the reserve is used up",
             _ => "",
         };
         let stalled = if disk.stalled { "; stalled: writes do not complete" } else { "" };
         row("Disk", format!("{} MiB free{space_level}{stalled}", disk.free_bytes >> 20));
     }
-    if let Some(history) = &response.history {
+    if let Some(history) = &status.history {
         history_rows(history, &mut row);
     }
     row("Starts", status.incarnation.to_string());
@@ -113,35 +135,54 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
 }
 
 /// Adds a row for each peer, after those that say why this member cannot serve.
-fn replication_rows(status: &Status, row: &mut impl FnMut(&str, String)) {
-    if let Some(leader) = &status.unreachable_leader {
-        row("Link", format!("{} cannot reach the leader {}", status.name, leader.name));
+fn replication_rows(status: &StatusResponse, row: &mut impl FnMut(&str, String)) {
+    if let Some(leader) = status.unreachable_leader {
+        row("Link", format!("{} cannot reach the leader {}", status.name, name_of(status, leader)));
     }
     if status.behind {
         row("Behind", "this member rejects writes until it has caught up".to_owned());
     }
-    for peer in status.members.iter().filter(|member| !member.this) {
-        row("Peer", describe_peer(peer));
+    for member in sorted_members(status.configuration.as_ref()) {
+        if member.member != status.member {
+            let peer = find_peer(status, member.member).cloned().unwrap_or_default();
+            row("Peer", format!("{}: {}", member.name, describe_peer(&peer)));
+        }
     }
 }
 
-fn describe_peer(peer: &views::Member) -> String {
-    let mut parts = vec![match (peer.connected, peer.round_trip_ms) {
+/// The members by name, with shop-2 before shop-10.
+fn sorted_members(configuration: Option<&Configuration>) -> Vec<&ConfiguredMember> {
+    let mut members =
+        Vec::from_iter(configuration.into_iter().flat_map(|configuration| &configuration.members));
+    members.sort_by_key(|&member| (member.name.len(), &member.name));
+    members
+}
+
+fn name_of(status: &StatusResponse, id: u64) -> String {
+    let found = sorted_members(status.configuration.as_ref()).into_iter().find(|member| member.member == id);
+    found.map_or_else(|| MemberId(id).to_string(), |member| member.name.clone())
+}
+
+fn find_peer(status: &StatusResponse, id: u64) -> Option<&PeerStatus> {
+    status.peers.iter().find(|peer| peer.member == id)
+}
+
+fn describe_peer(peer: &PeerStatus) -> String {
+    let [round_trip, lag] = [peer.round_trip, peer.lag].map(|span| synod_proto::span(&span?));
+    let mut parts = vec![match (peer.connected, round_trip) {
         (false, _) => "not connected".to_owned(),
         (true, None) => "connected".to_owned(),
-        (true, Some(millis)) => format!("round trip {millis:.1} ms"),
+        (true, Some(time)) => format!("round trip {:.1} ms", time.as_secs_f64() * 1e3),
     }];
-    parts.extend(
-        peer.lag_ms.map(|millis| format!("lag {:.1} s", Duration::from_millis(millis).as_secs_f64())),
-    );
+    parts.extend(lag.map(|lag| format!("lag {:.1} s", lag.as_secs_f64())));
     parts.extend(peer.lag_entries.map(|entries| match entries {
         1 => "1 entry behind".to_owned(),
         _ => format!("{entries} entries behind"),
     }));
-    if peer.gave_up_leadership == Some(true) {
+    if peer.gave_up_leadership {
         parts.push("gave up leadership".to_owned());
     }
-    format!("{}: {}", peer.name, parts.join(", "))
+    parts.join(", ")
 }
 
 /// Adds the rows about history that have something to say.
@@ -212,39 +253,57 @@ pub(super) fn describe_grace(history: &HistoryStatus) -> Option<String> {
 }
 
 pub(super) async fn members(options: Options) -> anyhow::Result<()> {
-    let members = views::members(&fetch_status(&options).await?);
+    let status = fetch_status(&options).await?;
     if options.output == Format::Json {
-        return print_json(&members);
+        return print_response(&status);
     }
+    let members = sorted_members(status.configuration.as_ref());
     if members.is_empty() {
         return print_line("This member belongs to no cluster yet.");
     }
     let mut table = table(presets::NOTHING);
-    table.set_header(vec!["NAME", "MEMBER", "ROLE", "CONNECTED", "CAUGHT UP", "ON DISK"]);
-    for member in &members {
-        let role = match (member.leader, member.voter) {
-            (true, _) => "leader",
-            (false, true) => "voter",
-            (false, false) => "learner",
-        };
-        table.add_row(vec![
-            member.name.clone(),
-            member.member.clone(),
-            role.to_owned(),
-            if member.this { "this one" } else { yes_or_no(member.connected) }.to_owned(),
-            member.caught_up.map_or("-", yes_or_no).to_owned(),
-            member.durable_through.map_or_else(|| "-".to_owned(), |slot| slot.to_string()),
-        ]);
-    }
+    // No cell is split, so that ids can be copied.
+    table.set_content_arrangement(ContentArrangement::Disabled);
+    table.set_header(["NAME", "MEMBER", "ROLE", "CONNECTED", "CAUGHT UP", "STARTS", "ON DISK"]);
+    table.add_rows(members.into_iter().map(|member| member_row(&status, member)));
     print(&table)
+}
+
+fn member_row(status: &StatusResponse, member: &ConfiguredMember) -> [String; 7] {
+    let role = match (status.leader == Some(member.member), member.voter) {
+        (true, _) => "leader",
+        (false, true) => "voter",
+        (false, false) => "learner",
+    };
+    let (connected, starts, progress) = match find_peer(status, member.member) {
+        _ if member.member == status.member => {
+            ("this one", status.incarnation, Some((status.ready, status.durable_through)))
+        }
+        Some(peer) => {
+            // Only the leader knows the progress of its peers.
+            let progress =
+                (status.leader == Some(status.member)).then_some((peer.caught_up, peer.durable_through));
+            (yes_or_no(peer.connected), peer.incarnation, progress)
+        }
+        None => ("no", 0, None),
+    };
+    let (caught_up, on_disk) = progress.unzip();
+    [
+        member.name.clone(),
+        MemberId(member.member).to_string(),
+        role.to_owned(),
+        connected.to_owned(),
+        caught_up.map_or("-", yes_or_no).to_owned(),
+        starts.to_string(),
+        on_disk.map_or_else(|| "-".to_owned(), |slot| slot.to_string()),
+    ]
 }
 
 pub(super) async fn history(options: Options) -> anyhow::Result<()> {
     let history = synod_client::wire::history(&options.member.client()?).await;
     let history = history.map_err(|error| options.member.explain(error))?;
-    let history = History::from(&history);
     if options.output == Format::Json {
-        return print_json(&history);
+        return print_response(&history);
     }
     if history.configurations.is_empty() {
         return print_line("This member belongs to no cluster yet.");
@@ -252,10 +311,9 @@ pub(super) async fn history(options: Options) -> anyhow::Result<()> {
     let mut configurations = table(presets::NOTHING);
     configurations.set_header(vec!["VERSION", "SLOT", "IN FORCE FROM", "MEMBERS"]);
     for configuration in &history.configurations {
-        let members = configuration.names.iter().map(|named| {
-            let learner = configuration.learners.contains(&named.member);
-            format!("{}{}", named.name, if learner { " (learner)" } else { "" })
-        });
+        let members = sorted_members(Some(configuration))
+            .into_iter()
+            .map(|member| format!("{}{}", member.name, if member.voter { "" } else { " (learner)" }));
         configurations.add_row(vec![
             configuration.version.to_string(),
             configuration.slot.to_string(),
@@ -268,20 +326,20 @@ pub(super) async fn history(options: Options) -> anyhow::Result<()> {
     let mut leaders = table(presets::NOTHING);
     leaders.set_header(vec!["FENCING EPOCH", "BALLOT"]);
     for leadership in &history.leaders {
-        let ballot = leadership.ballot.clone().unwrap_or_default();
+        let ballot = leadership.ballot.unwrap_or_default();
+        let ballot = format!("{}.{}", ballot.round, MemberId(ballot.member));
         leaders.add_row(vec![leadership.fencing_epoch.to_string(), ballot]);
     }
     print(&leaders)
 }
 
-fn pluralize(number: usize, what: &str) -> String {
+pub(super) fn pluralize(number: usize, what: &str) -> String {
     format!("{number} {what}{}", if number == 1 { "" } else { "s" })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use synod_proto::v1::{Configuration, ConfiguredMember, PeerStatus, StatusResponse};
 
     /// The status of n1 in a cluster of three.
     fn status_with(peers: Vec<PeerStatus>) -> StatusResponse {
@@ -293,7 +351,7 @@ mod tests {
 
     fn rows(response: &StatusResponse) -> Vec<String> {
         let mut rows = Vec::new();
-        replication_rows(&Status::from(response), &mut |name, value| rows.push(format!("{name} {value}")));
+        replication_rows(response, &mut |name, value| rows.push(format!("{name} {value}")));
         rows
     }
 
@@ -311,10 +369,6 @@ mod tests {
         let response = StatusResponse { leader: Some(1), ..status_with(vec![distant]) };
         let expected = "Peer n2: round trip 80.4 ms, lag 45.0 s, 900 entries behind, gave up leadership";
         assert_eq!(rows(&response), ["Peer n0: not connected", expected]);
-        let json = &views::status(&response).unwrap()["members"][2];
-        assert_eq!(json["round_trip_ms"], 80.4);
-        assert_eq!(json["lag_ms"], 45_000);
-        assert_eq!(json["lag_entries"], 900);
     }
 
     #[test]
@@ -326,6 +380,5 @@ mod tests {
             "Behind this member rejects writes until it has caught up",
         ];
         assert_eq!(rows(&response)[..2], expected);
-        assert_eq!(views::status(&response).unwrap()["unreachable_leader"]["name"], "n0");
     }
 }

@@ -1,12 +1,13 @@
 //! `stream`.
 
 use crate::Format;
-use crate::failure::{print_done, print_line};
+use crate::failure::print_line;
+use crate::output::{print_change, print_item};
 use crate::status::Options;
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
-use serde_json::json;
-use synod_client::{Consistency, ListOptions, StreamInfo};
+use synod_client::{Appended, Consistency, ListOptions, StreamInfo};
+use synod_proto::v1;
 
 /// The number of streams that are in memory at a time.
 const PAGE_STREAMS: usize = 1_000;
@@ -59,11 +60,13 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
             let stream = client.stream(tag);
             let deleted = if erase { stream.erase(expected).await } else { stream.delete(expected).await };
             client.close().await;
-            let index = deleted.map_err(|error| options.member.explain(error))?.last_index;
-            match options.output {
-                Format::Text => print_done(index),
-                Format::Json => print_done(json!({"index": index})),
-            }
+            let Appended { first_index, last_index, duplicate, .. } =
+                deleted.map_err(|error| options.member.explain(error))?;
+            print_change(
+                options.output,
+                last_index,
+                &v1::AppendResponse { first_index, last_index, duplicate },
+            )
         }
     }
 }
@@ -74,10 +77,12 @@ async fn list(mut request: ListOptions, options: &Options) -> anyhow::Result<()>
         request.limit = Some(left.min(PAGE_STREAMS));
         let page = client.streams(request.clone()).await.map_err(|error| options.member.explain(error))?;
         for StreamInfo { name, version, time, .. } in &page {
+            let message =
+                v1::StreamInfo { name: name.clone(), version: *version, time: time.map(Into::into) };
             let time = time.map(|time| humantime::format_rfc3339_micros(time).to_string());
             match options.output {
                 Format::Text => print_line(format_args!("{name}\t{version}\t{}", time.unwrap_or_default()))?,
-                Format::Json => print_line(json!({"name": name, "version": version, "time": time}))?,
+                Format::Json => print_item(&message)?,
             }
         }
         let Some(last) = page.get(PAGE_STREAMS - 1) else { return Ok(()) };
@@ -90,6 +95,6 @@ async fn types(options: Options) -> anyhow::Result<()> {
     let types = types.map_err(|error| options.member.explain(error))?;
     match options.output {
         Format::Text => types.iter().try_for_each(print_line),
-        Format::Json => print_line(json!({"types": types})),
+        Format::Json => print_item(&v1::ListTypesResponse { types, next: String::new() }),
     }
 }

@@ -1,9 +1,9 @@
 //! `table`.
 
 use crate::Format;
-use crate::connect::with_payload;
 use crate::escape::escape_bytes;
 use crate::failure::{print_done, print_line, print_staleness};
+use crate::output::print_item;
 use crate::status::Options;
 use anyhow::Context;
 use clap::{Args, Subcommand};
@@ -11,6 +11,7 @@ use futures::TryStreamExt;
 use serde_json::json;
 use std::collections::BTreeSet;
 use synod_client::{Client, Consistency, Row, TableEvent};
+use synod_proto::v1;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Target {
@@ -120,7 +121,7 @@ async fn execute(client: &Client, target: &Target, command: &Command) -> anyhow:
 fn print_event(event: TableEvent, keys: &mut BTreeSet<String>, output: Format) -> anyhow::Result<()> {
     let print_deleted = |key: &String| match output {
         Format::Text => print_line(format_args!("{key}\t0\t")),
-        Format::Json => print_line(json!({"key": key, "version": 0, "deleted": true})),
+        Format::Json => print_item(&v1::Row { key: key.clone(), deleted: true, ..v1::Row::default() }),
     };
     match event {
         TableEvent::Snapshot(rows) => {
@@ -141,11 +142,14 @@ fn print_event(event: TableEvent, keys: &mut BTreeSet<String>, output: Format) -
 }
 
 fn print_row(Row { key, value, version, time, .. }: &Row, output: Format) -> anyhow::Result<()> {
-    let time = time.map(|time| humantime::format_rfc3339_micros(time).to_string());
     match output {
         Format::Text => print_line(format_args!("{key}\t{version}\t{}", escape_bytes(value))),
-        Format::Json => {
-            print_line(with_payload(json!({"key": key, "version": version, "time": time}), value))
-        }
+        Format::Json => print_item(&v1::Row {
+            key: key.clone(),
+            value: value.clone(),
+            version: *version,
+            time: time.map(Into::into),
+            deleted: false,
+        }),
     }
 }

@@ -1,11 +1,10 @@
 //! `tiering`: whether members may keep old history files only in the archive (docs: tiering.md).
 
 use crate::admin_request::Options;
-use crate::failure::print_done;
-use crate::{Format, status, units};
+use crate::output::print_change;
+use crate::{status, units};
 use clap::Subcommand;
 use std::time::Duration;
-use synod_api::views;
 use synod_proto::admin::v1::{BackupStatusRequest, SetTieringRequest, TrimHold};
 use tokio::time::{Instant, sleep};
 
@@ -33,13 +32,8 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     };
     set(enabled, local_bytes, &options).await?;
     let tiering = options.status().await?.history.and_then(|history| history.tiering).unwrap_or_default();
-    match options.output {
-        Format::Json => print_done(views::tiering_status(&tiering)),
-        Format::Text => print_done(format_args!(
-            "tiering is {}",
-            status::describe_tiering(&tiering).as_deref().unwrap_or("off")
-        )),
-    }
+    let state = status::describe_tiering(&tiering).unwrap_or_else(|| "off".to_owned());
+    print_change(options.output, format!("tiering is {state}"), &tiering)
 }
 
 pub(crate) async fn set(enabled: bool, local_bytes: Option<u64>, options: &Options) -> anyhow::Result<()> {

@@ -269,8 +269,9 @@ async fn cli_matches_the_api() {
     output(&["fetch", "--index", "4", link.to_str().unwrap()]);
     assert!(link.is_symlink() && fs::read(&copy).unwrap() == b"from a pipe");
     let list: Value = serde_json::from_str(&text(&["list", "-o", "json"])).unwrap();
-    assert_eq!(list[0]["digest"], saved["digest"]);
-    assert_eq!((&list[1]["index"], &list[1]["here"]), (&Value::from(4), &Value::from(true)));
+    let list = &list["checkpoints"];
+    assert_eq!(list[0]["checkpoint"]["digest"], saved["digest"]);
+    assert_eq!((&list[1]["checkpoint"]["index"], &list[1]["here"]), (&Value::from(4), &Value::from(true)));
     assert!(text(&["list"]).lines().all(|line| line.len() <= 80));
     let beyond = run(&["save", "6", file]);
     assert!(!beyond.status.success() && stderr(&beyond).contains("the log ends at index 5"));

@@ -328,13 +328,13 @@ async fn leases_are_switched_by_a_log_entry() {
     let under_lease = || member.metric("synod_reads_under_lease_total");
     let client = member.client();
     client.append_with(vec!["entry".into()], long_timeout()).await.unwrap();
-    assert_eq!(settings(member, &[])["leases"], false);
+    assert_eq!(settings(member, &[])["reads"]["leases"], false);
     for _ in 0..5 {
         assert_eq!(client.tail(Consistency::Linearizable).await.unwrap(), 1);
     }
     assert_eq!(under_lease(), 0, "there are no leases yet");
     let changed = settings(&cluster.members[(leader + 1) % 3], &["--leases", "true"]);
-    assert_eq!((&changed["version"], &changed["leases"]), (&Value::from(2), &Value::from(true)));
+    assert_eq!((&changed["version"], &changed["reads"]["leases"]), (&Value::from(2), &Value::from(true)));
     until("the leader reads under a lease", || async {
         assert_eq!(client.tail(Consistency::Linearizable).await.unwrap(), 1);
         if under_lease() > 0 { Ok(()) } else { Err("rounds still") }

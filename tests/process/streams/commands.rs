@@ -145,13 +145,17 @@ async fn exit_code_of_a_command_settles_its_job() {
     queue_until(&queue, "all jobs are settled", |status| status.backlog == 0).await;
     worker.terminate();
     assert!(worker.0.wait().unwrap().success());
-    let dead = "2\t2\tsh ended with exit status: 1\t1\n3\t1\tsh ended with exit status: 65\t65\n";
-    assert_eq!(run(member, "queue dead jobs"), dead);
-    assert_eq!(run(member, "queue discard jobs 3"), "discarded 1 dead letter\n");
-    assert_eq!(run_json(member, "queue dead jobs")["entry"]["type"], "job");
-    assert_eq!(run_json(member, "queue requeue jobs --all"), json!({"count": 1}));
+    let dead = run(member, "queue jobs jobs --state dead -o json");
+    let dead = dead.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    assert_eq!(
+        Value::from_iter(dead.map(|job| json!([job["entry"]["index"], job["attempts"], job["error"]]))),
+        json!([[2, 2, "sh ended with exit status: 1"], [3, 1, "sh ended with exit status: 65"]])
+    );
+    assert_eq!(run(member, "queue cancel jobs 3"), "cancelled 1 job\n");
+    assert_eq!(run_json(member, "queue jobs jobs --state dead")["entry"]["type"], "job");
+    assert_eq!(run_json(member, "queue retry jobs --all-dead"), json!({"count": 1}));
 
-    let status = run_json(member, "queue get jobs");
+    let status = run_json(member, "queue get jobs")["queue"].take();
     assert_eq!([&status["backlog"], &status["acknowledged"], &status["oldest_index"]], [1, 1, 2]);
     assert_eq!(run_json(member, "queue list"), json!({"queues": [status]}));
     for words in ["queue list", "queue get jobs"] {
@@ -280,9 +284,9 @@ async fn retention_is_planned_and_set_and_streams_are_purged() {
     let shown = run_json(member, "admin retention get");
     assert_eq!([&shown["rules"], &shown["maxAge"]], [&rules, &json!("9d")]);
 
-    assert_eq!(run_json(member, "status")["history"]["purge"]["complete"], false);
+    assert_eq!(run_json(member, "status")["history"]["purge"]["purged_through"], 0);
     assert_eq!(run_json(member, &admin("admin purge --timeout 1m"))["purged_through"], 5);
-    assert_eq!(run_json(member, "status")["history"]["purge"]["complete"], true);
+    assert_eq!(run_json(member, "status")["history"]["purge"]["purged_through"], 5);
     assert_eq!(run(member, "read --payload-only"), "1\n2\n3\n", "the grace period protects them");
 }
 

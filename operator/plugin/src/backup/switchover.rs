@@ -222,7 +222,7 @@ fn commit(source: &Member, standby: &Standby, successor: &str) -> Result<u64, Pl
         eprintln!("warning: the commit may not be archived yet: {error}");
     }
     standby.wait("taken over", STANDBY_TIMEOUT, &["status"], |status| {
-        status["cluster_id"] == successor && status["leader_name"].is_string()
+        status["cluster_id"] == successor && status["leader"].is_string()
     })?;
     Ok(index)
 }

@@ -69,7 +69,7 @@ pub(super) fn report(cluster: &Cluster, report: &Value, responses: &[Response]) 
 /// The pod that a member had, as the members that are left know it.
 fn former_pod(id: &str, responses: &[Response]) -> Option<String> {
     let known = responses.iter().filter_map(|(_, response)| response.as_ref().ok());
-    let mut names = known.flat_map(|m| m["configuration"]["names"].as_array().into_iter().flatten());
+    let mut names = known.flat_map(|m| m["configuration"]["members"].as_array().into_iter().flatten());
     names.find(|named| named["member"] == id)?["name"].as_str().map(str::to_owned)
 }
 
@@ -116,7 +116,7 @@ mod tests {
     #[test]
     fn report_lists_missing_members_and_ends_with_the_command() {
         let names = json!([{ "member": "a2", "name": "shop-1" }, { "member": "a3", "name": "shop-2" }]);
-        let left = json!({ "cluster_id": "x", "configuration": { "names": names } });
+        let left = json!({ "cluster_id": "x", "configuration": { "members": names } });
         let responses = [
             ("shop-0".to_owned(), Ok(left)),
             ("shop-1".to_owned(), Ok(json!({ "cluster_id": null }))),

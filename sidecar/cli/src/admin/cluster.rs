@@ -1,15 +1,15 @@
 //! Changes of the membership and the settings without an operator, through the socket in a member's data directory.
 
-use crate::connect::{DataDir, parse_cluster, parse_digest, parse_member, print_json};
+use crate::connect::{DataDir, parse_cluster, parse_digest, parse_member};
 use crate::failure::{OutputFailed, UnknownOutcome, print_done};
+use crate::output::print_response;
 use crate::units;
 use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use std::time::Duration;
-use synod_api::views;
 use synod_client::{MemberState, Reason, Resource};
-use synod_paxos::ClusterId;
+use synod_paxos::{ClusterId, MemberId};
 use synod_proto::admin::v1::{
     AbandonFileRequest, AcceptLossRequest, ChangeRequest, ChangeResponse, ChangeSettingsRequest,
     GenesisMember, InitializeRequest, JoinRequest, RenewRequest, ResetClockRequest, TransferLeaderRequest,
@@ -365,7 +365,7 @@ async fn transfer_leadership(options: TransferLeader) -> anyhow::Result<()> {
     let request = TransferLeaderRequest { cluster_id, to: options.to };
     let response =
         options.data_dir.admin()?.transfer_leader(request).await.map_err(|s| options.data_dir.explain(s))?;
-    print_done(format_args!("{} leads", views::member(response.into_inner().leader)))
+    print_done(format_args!("{} leads", MemberId(response.into_inner().leader)))
 }
 
 /// Shows what is in force; with anything to change, changes that first.
@@ -391,7 +391,7 @@ async fn show_or_change_settings(options: ChangeSettings) -> anyhow::Result<()> 
     set(&mut wanted.seal_bytes, options.seal_bytes.map(Some));
     set(&mut wanted.format_level, options.format_level.map(Some));
     if wanted == now {
-        return print_json(&views::Settings::from(&now));
+        return print_response(&now);
     }
     let request = ChangeSettingsRequest {
         cluster_id: current.cluster_id,
@@ -402,7 +402,7 @@ async fn show_or_change_settings(options: ChangeSettings) -> anyhow::Result<()> 
         options.data_dir.admin()?.change_settings(request).await.map_err(|s| options.data_dir.explain(s))?;
     let changed = response.into_inner().settings.context("the member returned no settings")?;
     let done = || OutputFailed(format!("version {} of the settings is in force", changed.version));
-    print_json(&views::Settings::from(&changed)).with_context(done)
+    print_response(&changed).with_context(done)
 }
 
 /// Converts to milliseconds, saturating: the member rejects what is out of range.
@@ -420,7 +420,7 @@ async fn renew(options: Renew) -> anyhow::Result<()> {
     let request = RenewRequest { member: options.member, ..RenewRequest::default() };
     let response =
         options.data_dir.admin()?.renew(request).await.map_err(|status| options.data_dir.explain(status))?;
-    print_done(format_args!("this disk is member {} now", views::member(response.into_inner().member)))
+    print_done(format_args!("this disk is member {} now", MemberId(response.into_inner().member)))
 }
 
 async fn abandon_file(name: String, undo_erasures: bool, data_dir: &DataDir) -> anyhow::Result<()> {

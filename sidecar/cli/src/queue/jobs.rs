@@ -1,22 +1,23 @@
-//! `queue jobs` and `queue job`.
+//! `queue jobs`, `job`, `retry` and `cancel`.
 
 use super::Target;
-use super::show::{print_fields, without_nulls};
+use super::show::print_fields;
 use crate::Format;
-use crate::connect::print_json;
-use crate::entries::{entry_json, log_time};
+use crate::connect::rpc;
+use crate::entries::log_time;
 use crate::escape::escape_bytes;
-use crate::failure::{print_line, print_stderr};
-use crate::status::{print, table};
-use anyhow::Context;
+use crate::failure::print_stderr;
+use crate::output::{print_change, print_item, print_response};
+use crate::status::{Options, enum_word, pluralize, print, table};
+use anyhow::ensure;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use comfy_table::presets;
-use futures::{StreamExt, TryStreamExt};
-use serde_json::{Value, json};
 use std::time::SystemTime;
 use synod_api::entry_json::format_time;
-use synod_client::{JobInfo, JobState};
+use synod_client::{JobInfo, JobState, Queue};
+use synod_proto::v1;
+use synod_proto::v1::queues_client::QueuesClient;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct List {
@@ -43,28 +44,19 @@ pub(crate) struct Get {
 }
 
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Indexes {
+pub(crate) struct Selection {
     #[command(flatten)]
-    pub(super) target: Target,
+    target: Target,
     /// The indexes of up to 1,000 jobs, as `synod queue jobs` shows them.
-    #[arg(value_name = "INDEX", required = true)]
-    pub(super) indexes: Vec<u64>,
+    #[arg(value_name = "INDEX", required_unless_present = "all_dead")]
+    indexes: Vec<u64>,
+    /// All dead letters of the queue.
+    #[arg(long, conflicts_with = "indexes")]
+    all_dead: bool,
 }
 
 fn time(time: Option<SystemTime>) -> Option<String> {
     time.and_then(log_time).and_then(format_time)
-}
-
-fn job_json(job: &JobInfo) -> Value {
-    without_nulls(json!({
-        "entry": entry_json(&job.entry),
-        "state": job.state.as_str(),
-        "attempts": job.attempts,
-        "error": job.error,
-        "worker": job.worker,
-        "start_time": time(job.start_time),
-        "next_time": time(job.next_time),
-    }))
 }
 
 const COLUMNS: [&str; 7] = ["index", "type", "state", "until", "attempts", "worker", "error"];
@@ -83,25 +75,35 @@ fn cells(job: &JobInfo) -> [Option<String>; 7] {
 }
 
 pub(super) async fn list(List { target, state, stream, limit }: List) -> anyhow::Result<()> {
-    let state = JobState::ALL.into_iter().find(|one| Some(one.as_str()) == state.as_deref());
-    let member = &target.common.member;
-    let queue = member.client()?.queue(&target.name);
-    let jobs = match &stream {
-        Some(stream) => queue.jobs_in_stream(stream, state),
-        None => queue.jobs(state),
+    let Target { common: Options { member, output }, name } = target;
+    let client = member.client()?;
+    let state =
+        state.and_then(|state| v1::JobState::from_str_name(&format!("JOB_STATE_{}", state.to_uppercase())));
+    let mut request = v1::ListJobsRequest {
+        queue: name,
+        state: state.unwrap_or_default().into(),
+        stream: stream.unwrap_or_default(),
+        ..Default::default()
     };
-    let mut jobs = jobs.take(limit as usize);
     let (mut table, mut count) = (table(presets::NOTHING), 0);
     table.set_header(COLUMNS.map(str::to_uppercase));
-    while let Some(job) = jobs.try_next().await.map_err(|error| member.explain(error))? {
-        count += 1;
-        if target.common.output == Format::Json {
-            print_line(job_json(&job))?;
-        } else {
-            table.add_row(cells(&job).map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
+    loop {
+        let page = rpc!(&client, QueuesClient::list_jobs, request.clone()).await;
+        let page = page.map_err(|error| member.explain(error))?;
+        for job in page.jobs.into_iter().take((limit - count) as usize) {
+            count += 1;
+            if output == Format::Json {
+                print_item(&job)?;
+            } else {
+                table.add_row(cells(&job.into()).map(|cell| cell.unwrap_or_else(|| "-".to_owned())));
+            }
         }
+        if page.next == 0 || count == limit {
+            break;
+        }
+        request.after = page.next;
     }
-    match target.common.output {
+    match output {
         Format::Text if count == 0 => print_stderr("There are no such jobs."),
         Format::Text => print(&table)?,
         Format::Json => {}
@@ -112,21 +114,22 @@ pub(super) async fn list(List { target, state, stream, limit }: List) -> anyhow:
     Ok(())
 }
 
-async fn print_outcome(target: &Target, index: u64) -> anyhow::Result<()> {
-    let outcome = target.call(async |queue| queue.outcome(index).await).await?;
-    let state = outcome.with_context(|| format!("entry {index} is no job of this queue"))?.as_str();
-    match target.common.output {
-        Format::Json => print_json(&json!({"entry": {"index": index}, "state": state})),
-        Format::Text => print_fields([("index", Some(index.to_string())), ("state", Some(state.to_owned()))]),
-    }
-}
-
 pub(super) async fn get(Get { target, index }: Get) -> anyhow::Result<()> {
-    let job = target.call(async |queue| queue.job(index).await).await?;
-    let Some(job) = job else { return print_outcome(&target, index).await };
-    if target.common.output == Format::Json {
-        return print_json(&job_json(&job));
+    let Target { common: Options { member, output }, name } = target;
+    let request = v1::GetJobRequest { queue: name, index, consistency: None };
+    let response = rpc!(&member.client()?, QueuesClient::get_job, request).await;
+    let response = response.map_err(|error| member.explain(error))?;
+    let outcome = response.outcome();
+    ensure!(
+        response.job.is_some() || outcome != v1::JobOutcome::Unspecified,
+        "entry {index} is no job of this queue"
+    );
+    if output == Format::Json {
+        return print_response(&response);
     }
+    let Some(job) = response.job.map(JobInfo::from) else {
+        return print_fields([("index", Some(index.to_string())), ("state", Some(enum_word(outcome)))]);
+    };
     let details = [
         ("streams", (!job.entry.tags.is_empty()).then(|| escape_bytes(job.entry.tags.join(" ").as_bytes()))),
         ("appended", time(job.entry.time)),
@@ -134,4 +137,22 @@ pub(super) async fn get(Get { target, index }: Get) -> anyhow::Result<()> {
         ("payload", Some(escape_bytes(&job.entry.payload))),
     ];
     print_fields(COLUMNS.into_iter().zip(cells(&job)).chain(details))
+}
+
+pub(super) async fn retry(Selection { target, indexes, all_dead }: Selection) -> anyhow::Result<()> {
+    let request = async |queue: Queue| {
+        if all_dead { queue.retry_all_dead().await } else { queue.retry(&indexes).await }
+    };
+    let count = target.call(request).await?;
+    let text = format!("retried {}", pluralize(count as usize, "job"));
+    print_change(target.common.output, text, &v1::RetryJobsResponse { count })
+}
+
+pub(super) async fn cancel(Selection { target, indexes, all_dead }: Selection) -> anyhow::Result<()> {
+    let request = async |queue: Queue| {
+        if all_dead { queue.cancel_all_dead().await } else { queue.cancel(&indexes).await }
+    };
+    let count = target.call(request).await?;
+    let text = format!("cancelled {}", pluralize(count as usize, "job"));
+    print_change(target.common.output, text, &v1::CancelJobsResponse { count })
 }

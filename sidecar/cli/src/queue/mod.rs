@@ -4,15 +4,15 @@ mod jobs;
 mod show;
 mod work;
 
-use super::connect::{Member, print_json};
-use super::failure::{OutputFailed, print_done};
 use super::filter::Filter;
-use super::{Format, units};
+use super::output::print_change;
+use super::status::Options;
+use super::units;
 use anyhow::Context;
 use clap::{ArgGroup, Args, Subcommand};
-use serde_json::{Value, json};
 use std::time::Duration;
-use synod_client::{Consistency, OnDeadLetter, Query, Queue, QueueOptions, RequestError};
+use synod_client::{OnDeadLetter, Query, Queue, QueueOptions, RequestError};
+use synod_proto::v1;
 
 /// Work queues. Each entry that matches a queue's filter is a job, which is delivered at least once to one of its workers. The
 /// log is not trimmed past an unfinished job or a dead letter.
@@ -27,42 +27,27 @@ pub(super) enum Command {
     /// Deliver jobs again.
     Resume(Target),
     /// List the queues and their backlogs.
-    List(CommonOptions),
+    List(Options),
     /// Show a queue's configuration and state.
     Get(Target),
     /// Delete a queue and its dead letters; the entries stay in the log.
     Delete(Target),
     /// Run a command for each job, until SIGTERM or Ctrl-C.
     Work(work::Options),
-    /// List the unfinished jobs with their states, attempts, workers and errors.
+    /// List the unfinished jobs and dead letters, with their states, attempts, workers and errors.
     Jobs(jobs::List),
     /// Show one job, or how it has ended: done, dead or cancelled.
     Job(jobs::Get),
-    /// Cancel jobs in any state; a running one is stopped.
-    Cancel(jobs::Indexes),
+    /// Cancel jobs in any state, also dead letters; a running one is stopped.
+    Cancel(jobs::Selection),
     /// Run scheduled, retrying or dead jobs now.
-    Retry(jobs::Indexes),
-    /// List the dead letters: the jobs that have failed permanently.
-    Dead(Target),
-    /// Turn dead letters back into jobs.
-    Requeue(DeadLetters),
-    /// Remove dead letters, so that they no longer hold back trimming.
-    Discard(DeadLetters),
-}
-
-#[derive(Clone, Debug, Args)]
-pub(super) struct CommonOptions {
-    #[command(flatten)]
-    member: Member,
-    /// text for people, json for programs.
-    #[arg(short, long, value_enum, default_value_t = Format::Text)]
-    output: Format,
+    Retry(jobs::Selection),
 }
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Target {
     #[command(flatten)]
-    common: CommonOptions,
+    common: Options,
     /// The queue's name, 1 to 253 bytes, no control characters.
     #[arg(value_name = "NAME")]
     name: String,
@@ -173,18 +158,6 @@ impl Settings {
     }
 }
 
-#[derive(Clone, Debug, Args)]
-pub(super) struct DeadLetters {
-    #[command(flatten)]
-    target: Target,
-    /// The indexes of the dead letters, as `synod queue dead` shows them.
-    #[arg(value_name = "INDEX", required_unless_present = "all")]
-    indexes: Vec<u64>,
-    /// All dead letters of the queue.
-    #[arg(long, conflicts_with = "indexes")]
-    all: bool,
-}
-
 impl Target {
     async fn call<T>(
         &self,
@@ -194,87 +167,40 @@ impl Target {
         request(member.client()?.queue(&self.name)).await.map_err(|error| member.explain(error))
     }
 
+    /// Prints what has become of the queue.
+    fn print_state(&self, state: &str, response: &impl prost::Name) -> anyhow::Result<()> {
+        print_change(self.common.output, format!("queue {} is {state}", self.name), response)
+    }
+
     async fn change(
         &self,
         state: &str,
         request: impl AsyncFnOnce(Queue) -> Result<(), RequestError>,
     ) -> anyhow::Result<()> {
         self.call(request).await?;
-        self.print_result(format!("queue {} is {state}", self.name), &json!({}))
-    }
-
-    fn print_count(&self, verb: &str, count: u32, noun: &str) -> anyhow::Result<()> {
-        let plural = if count == 1 { "" } else { "s" };
-        self.print_result(format!("{verb} {count} {noun}{plural}"), &json!({"count": count}))
-    }
-
-    fn print_result(&self, text: String, json: &Value) -> anyhow::Result<()> {
-        match self.common.output {
-            Format::Text => print_done(text),
-            Format::Json => print_json(json).context(OutputFailed(text)),
-        }
+        self.print_state(state, &v1::UpdateQueueResponse {})
     }
 }
 
 pub(super) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Create(options) => create(*options).await,
-        Command::List(CommonOptions { member, output }) => {
-            let queues = member.client()?.queues(Consistency::Linearizable).await;
-            show::list(&queues.map_err(|error| member.explain(error))?, output)
-        }
-        Command::Get(target) => {
-            let queue = target.call(async |queue| queue.get(Consistency::Linearizable).await).await?;
-            show::one(&queue, target.common.output)
+        Command::List(common) => common.with_client(show::list).await,
+        Command::Get(Target { common, name }) => {
+            common.with_client(async |client, output| show::one(client, name, output).await).await
         }
         Command::Update(options) => update(*options).await,
         Command::Pause(target) => target.change("paused", async |queue| queue.pause().await).await,
         Command::Resume(target) => target.change("resumed", async |queue| queue.resume().await).await,
-        Command::Delete(target) => target.change("deleted", async |queue| queue.delete().await).await,
+        Command::Delete(target) => {
+            target.call(async |queue| queue.delete().await).await?;
+            target.print_state("deleted", &v1::DeleteQueueResponse {})
+        }
         Command::Jobs(options) => jobs::list(options).await,
         Command::Job(options) => jobs::get(options).await,
-        Command::Cancel(jobs::Indexes { target, indexes }) => target.print_count(
-            "cancelled",
-            target.call(async |queue| queue.cancel(&indexes).await).await?,
-            "job",
-        ),
-        Command::Retry(jobs::Indexes { target, indexes }) => target.print_count(
-            "retried",
-            target.call(async |queue| queue.retry(&indexes).await).await?,
-            "job",
-        ),
+        Command::Cancel(selection) => jobs::cancel(selection).await,
+        Command::Retry(selection) => jobs::retry(selection).await,
         Command::Work(options) => work::run(options).await,
-        Command::Dead(Target { common: CommonOptions { member, output }, name }) => {
-            show::dead_letters(&member.client()?.queue(name), output)
-                .await
-                .map_err(|error| member.explain(error))
-        }
-        Command::Requeue(letters) => {
-            let count = letters
-                .target
-                .call(async |queue| {
-                    if letters.all {
-                        queue.retry_all_dead().await
-                    } else {
-                        queue.retry(&letters.indexes).await
-                    }
-                })
-                .await?;
-            letters.target.print_count("requeued", count, "dead letter")
-        }
-        Command::Discard(letters) => {
-            let count = letters
-                .target
-                .call(async |queue| {
-                    if letters.all {
-                        queue.cancel_all_dead().await
-                    } else {
-                        queue.cancel(&letters.indexes).await
-                    }
-                })
-                .await?;
-            letters.target.print_count("discarded", count, "dead letter")
-        }
     }
 }
 
@@ -294,6 +220,5 @@ async fn create(Create { settings, after }: Create) -> anyhow::Result<()> {
     let query = settings.query().context("select the jobs with a filter, or pass --all-entries")?;
     let target = settings.target;
     let created = target.call(async |queue| queue.create_with(query, options).await).await?;
-    let text = format!("queue {} is {}", target.name, if created { "created" } else { "updated" });
-    target.print_result(text, &json!({"created": created}))
+    target.print_state(if created { "created" } else { "updated" }, &v1::CreateQueueResponse { created })
 }

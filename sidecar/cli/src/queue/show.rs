@@ -1,70 +1,16 @@
-//! Prints queues and dead letters. The JSON has the fields that it has over HTTP.
+//! `queue list` and `queue get`.
 
 use crate::Format;
-use crate::connect::print_json;
-use crate::entries::{entry_json, log_time};
-use crate::escape::escape_bytes;
-use crate::failure::{print_line, print_stderr};
+use crate::connect::rpc;
+use crate::failure::print_line;
+use crate::output::print_response;
 use crate::status::{print, table};
 use comfy_table::presets;
-use futures::TryStreamExt;
 use humantime::format_duration;
-use serde_json::{Value, json};
 use std::time::Duration;
-use synod_api::entry_json::format_time;
-use synod_client::{JobInfo, Query, QueryItem, Queue, QueueStatus};
-
-fn queue_json(queue: &QueueStatus) -> Value {
-    let item = |item: &QueryItem| {
-        // As in the responses of the HTTP API.
-        let mut tags = item.tags.clone();
-        tags.extend(item.categories.iter().map(|category| format!("{category}:*")));
-        tags.sort_unstable();
-        json!({"types": item.types, "tags": tags})
-    };
-    without_nulls(json!({
-        "name": queue.name,
-        "query": Vec::from_iter(queue.query.items().iter().map(item)),
-        "lease_ms": queue.lease.as_millis(),
-        "max_attempts": queue.max_attempts,
-        "backoff_ms": queue.backoff.as_millis(),
-        "max_backoff_ms": queue.max_backoff.as_millis(),
-        "order_by": queue.order_by,
-        "max_in_flight": queue.max_in_flight,
-        "max_dead_letters": queue.max_dead_letters,
-        "job_timeout_ms": queue.timeout.as_millis(),
-        "max_leased": queue.max_leased,
-        "rate": queue.rate,
-        "on_dead_letter": queue.on_dead_letter.as_str(),
-        "run_redacted": queue.run_redacted,
-        "paused": queue.paused,
-        "scheduled": queue.scheduled,
-        "cancelled": queue.cancelled,
-        "backlog": queue.backlog,
-        "leased": queue.leased,
-        "retrying": queue.retrying,
-        "estimated": queue.estimated,
-        "outcomes_from": queue.outcomes_from,
-        "rows": queue.records,
-        "row_limit": queue.record_limit,
-        "max_per_group": queue.max_per_group,
-        "dead_letter_type": queue.dead_letter_type,
-        "delayed": queue.retrying,
-        "dead_letters": queue.dead_letters,
-        "acknowledged": queue.acknowledged,
-        "scanned": queue.scanned,
-        "oldest_index": queue.oldest_index,
-        "oldest_time": queue.oldest_time.and_then(log_time).and_then(format_time),
-        "stalled": queue.stalled,
-    }))
-}
-
-pub(super) fn without_nulls(mut json: Value) -> Value {
-    if let Some(fields) = json.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
-    }
-    json
-}
+use synod_client::{Client, Query, QueryItem, QueueStatus};
+use synod_proto::v1::queues_client::QueuesClient;
+use synod_proto::v1::{GetQueueRequest, ListQueuesRequest};
 
 fn describe_query(query: &Query) -> String {
     let item = |item: &QueryItem| {
@@ -90,10 +36,12 @@ fn format_count(queue: &QueueStatus, count: u64) -> String {
     if queue.estimated && count > 0 { format!("~{count}") } else { count.to_string() }
 }
 
-pub(super) fn list(queues: &[QueueStatus], output: Format) -> anyhow::Result<()> {
+pub(super) async fn list(client: &Client, output: Format) -> anyhow::Result<()> {
+    let response = rpc!(client, QueuesClient::list_queues, ListQueuesRequest::default()).await?;
     if output == Format::Json {
-        return print_json(&json!({"queues": Vec::from_iter(queues.iter().map(queue_json))}));
+        return print_response(&response);
     }
+    let queues = &Vec::from_iter(response.queues.into_iter().map(QueueStatus::from));
     if queues.is_empty() {
         return print_line("There is no queue: `synod queue create` makes one.");
     }
@@ -125,10 +73,12 @@ pub(super) fn list(queues: &[QueueStatus], output: Format) -> anyhow::Result<()>
     Ok(())
 }
 
-pub(super) fn one(queue: &QueueStatus, output: Format) -> anyhow::Result<()> {
+pub(super) async fn one(client: &Client, name: String, output: Format) -> anyhow::Result<()> {
+    let response = rpc!(client, QueuesClient::get_queue, GetQueueRequest { name, consistency: None }).await?;
     if output == Format::Json {
-        return print_json(&queue_json(queue));
+        return print_response(&response);
     }
+    let queue = &QueueStatus::from(response.queue.unwrap_or_default());
     let [lease, backoff, max_backoff] = [queue.lease, queue.backoff, queue.max_backoff].map(format_duration);
     let rows = [
         ("name", Some(queue.name.clone())),
@@ -153,7 +103,7 @@ pub(super) fn one(queue: &QueueStatus, output: Format) -> anyhow::Result<()> {
         ("done", Some(queue.acknowledged.to_string())),
         ("cancelled", Some(queue.cancelled.to_string())),
         ("dead letters", Some(format!("{} of at most {}", queue.dead_letters, queue.max_dead_letters))),
-        ("rows", Some(format!("{} of at most {}", queue.records, queue.record_limit))),
+        ("records", Some(format!("{} of at most {}", queue.records, queue.record_limit))),
         ("outcomes from", Some(format!("entry {}", queue.outcomes_from))),
         ("stalled", queue.stalled.clone()),
     ];
@@ -167,26 +117,4 @@ pub(super) fn print_fields<'a>(
     let mut table = table(presets::NOTHING);
     table.add_rows(rows.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?])));
     print(&table)
-}
-
-/// Prints a line for each dead letter: index, attempts, error and payload, or an object.
-pub(super) async fn dead_letters(queue: &Queue, output: Format) -> anyhow::Result<()> {
-    let (mut letters, mut is_empty) = (queue.jobs(Some(synod_client::JobState::Dead)), true);
-    while let Some(JobInfo { entry, attempts, error, .. }) = letters.try_next().await? {
-        let error = error.unwrap_or_default();
-        is_empty = false;
-        match output {
-            Format::Json => {
-                print_line(json!({"entry": entry_json(&entry), "attempts": attempts, "error": error}))?
-            }
-            Format::Text => {
-                let [error, payload] = [error.as_bytes(), &entry.payload].map(escape_bytes);
-                print_line(format_args!("{}\t{attempts}\t{error}\t{payload}", entry.index))?;
-            }
-        }
-    }
-    if is_empty && output == Format::Text {
-        print_stderr("The queue has no dead letters.");
-    }
-    Ok(())
 }

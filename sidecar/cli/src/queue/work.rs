@@ -22,7 +22,7 @@ const TEMPORARY_FAILURE: i32 = 75;
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = "The command's exit code settles the job: 0 acknowledges it, 65 turns it into a dead letter, and any \
-                        other retries it after the queue's backoff. The lease is extended while the command runs; if that \
+                        other fails the attempt: the job runs again after the queue's backoff. The lease is extended while the command runs; if that \
                         fails, the job is cancelled or times out, or this program is killed, the command is killed. \
                         SIGTERM waits for the running commands.\n\nExample:\n  \
                         synod queue work thumbnails --concurrency 4 -- ./resize"

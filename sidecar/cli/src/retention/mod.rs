@@ -5,6 +5,7 @@ pub(crate) mod file;
 use crate::admin_request::{Options, long_timeout};
 use crate::connect::print_json;
 use crate::failure::{print_done, print_line};
+use crate::output::print_response;
 use crate::{Format, status};
 use anyhow::{Context, bail};
 use clap::Subcommand;
@@ -13,7 +14,7 @@ use file::{Document, Retention};
 use indicatif::HumanBytes;
 use serde_json::json;
 use std::path::PathBuf;
-use synod_proto::admin::v1::{EntryCount, PlanRetentionRequest, PlanRetentionResponse, SetRetentionRequest};
+use synod_proto::admin::v1::{PlanRetentionRequest, PlanRetentionResponse, SetRetentionRequest};
 
 const EXAMPLE: &str = "Example of a file:
   rules:
@@ -133,13 +134,7 @@ async fn plan(retention: &Retention, options: &Options) -> anyhow::Result<PlanRe
 fn print_plan(plan: &PlanRetentionResponse, retention: &Retention, output: Format) -> anyhow::Result<()> {
     let (kept, by_default) = (plan.kept.unwrap_or_default(), plan.by_default.unwrap_or_default());
     if output == Format::Json {
-        let to_json = |count: &EntryCount| json!({"entries": count.entries, "bytes": count.bytes});
-        return print_json(&json!({
-            "kept": to_json(&kept),
-            "by_rule": Vec::from_iter(plan.by_rule.iter().map(to_json)),
-            "by_default": to_json(&by_default),
-            "lower_bound": plan.lower_bound,
-        }));
+        return print_response(plan);
     }
     let mut table = status::table(presets::NOTHING);
     table.set_header(["RESULT", "ENTRIES", "SIZE"]);

@@ -36,7 +36,7 @@ type memberStatus struct {
 	Name          string
 	ClusterID     string `json:"cluster_id"`
 	GenesisDigest string `json:"genesis_digest"`
-	Configuration struct{ Voters []string }
+	Configuration struct{ Members []configuredMember }
 	History       struct {
 		SealedThrough int64 `json:"sealed_through"`
 	}
@@ -124,6 +124,11 @@ func (c *cluster) status(member int) (status memberStatus) {
 		return json.Unmarshal(output, &status)
 	})
 	return status
+}
+
+type configuredMember struct {
+	Member string
+	Voter  bool
 }
 
 func (c *cluster) dataDir(member int) string { return strings.TrimSuffix(c.Sockets[member], ".sock") }

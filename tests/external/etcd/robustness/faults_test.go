@@ -84,7 +84,12 @@ func (c *cluster) replace(member int) {
 	c.reconfigure("add-learner", "--member", id, "--name", old.Name)
 	c.reconfigure("add-voter", "--member", id)
 
-	voters := c.status(c.Leader()).Configuration.Voters
+	var voters []string
+	for _, configured := range c.status(c.Leader()).Configuration.Members {
+		if configured.Voter {
+			voters = append(voters, configured.Member)
+		}
+	}
 	if slices.Contains(voters, old.Member) || !slices.Contains(voters, id) {
 		c.t.Fatalf("%s should have replaced %s, but the voters are %v", id, old.Member, voters)
 	}

@@ -82,7 +82,9 @@ impl Context {
         wait("a leader", Duration::from_secs(60), || {
             pods.iter().find_map(|pod| {
                 let status = self.status(pod).ok()?;
-                let leader = status["leader_name"].as_str()?;
+                let members = status["configuration"]["members"].as_array()?;
+                let leader =
+                    members.iter().find(|member| member["member"] == status["leader"])?["name"].as_str()?;
                 pods.iter().find(|pod| *pod == leader).cloned()
             })
         })

@@ -210,7 +210,7 @@ fn partition_leader(
     });
     let other = other.ok_or_else(|| Error::Invalid(format!("all members run on {node}")))?;
     let before = context.status(&leader)?;
-    evidence.led_before_partition = before["leader_ballot"].as_str().unwrap_or_default().to_owned();
+    evidence.led_before_partition = format_ballot(&before["leader_ballot"]);
     let epoch = before["fencing_epoch"].as_u64().unwrap_or(u64::MAX);
     let inside = Writer::start(context.target(&leader), "writer-inside", Dedup::Session, outcome_log);
     let count = outcome_log.count();
@@ -224,8 +224,7 @@ fn partition_leader(
     let history = cut?;
     for leadership in history["leaders"].as_array().into_iter().flatten() {
         if leadership["fencing_epoch"].as_u64().is_some_and(|slot| slot > epoch) {
-            let ballot = leadership["ballot"].as_str().unwrap_or_default();
-            evidence.led_during_partition.push(ballot.to_owned());
+            evidence.led_during_partition.push(format_ballot(&leadership["ballot"]));
         }
     }
     step.at("healed");
@@ -255,6 +254,11 @@ fn read_isolated(context: &Context, pod: &str, evidence: &Evidence) -> Result<Ve
         .collect()
 }
 
+/// A ballot as `ROUND.MEMBER`; empty if there is none.
+fn format_ballot(ballot: &Value) -> String {
+    ballot["member"].as_str().map(|member| format!("{}.{member}", ballot["round"])).unwrap_or_default()
+}
+
 /// The configurations and leaderships of a history, with members by their pods' names.
 fn parse_history(history: &Value) -> (Vec<Configuration>, Vec<Leader>) {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
@@ -263,7 +267,7 @@ fn parse_history(history: &Value) -> (Vec<Configuration>, Vec<Leader>) {
     let configured = list(&history["configurations"]);
     let names: Vec<(String, String)> = configured
         .iter()
-        .flat_map(|configuration| list(&configuration["names"]))
+        .flat_map(|configuration| list(&configuration["members"]))
         .map(|named| (text(&named["member"]), text(&named["name"])))
         .collect();
     let name = |member: &Value| {
@@ -271,21 +275,29 @@ fn parse_history(history: &Value) -> (Vec<Configuration>, Vec<Leader>) {
         let named = names.iter().find(|(id, name)| *id == member && !name.is_empty());
         named.map_or(member, |(_, name)| name.clone())
     };
+    let names_of = |configuration: &Value, voters: bool| -> Vec<String> {
+        let members = list(&configuration["members"]);
+        members
+            .iter()
+            .filter(|member| member["voter"] == voters)
+            .map(|member| name(&member["member"]))
+            .collect()
+    };
     let configurations = configured
         .iter()
         .map(|configuration| Configuration {
             version: number(&configuration["version"]),
             slot: number(&configuration["slot"]),
-            voters: list(&configuration["voters"]).iter().map(name).collect(),
-            learners: list(&configuration["learners"]).iter().map(name).collect(),
+            voters: names_of(configuration, true),
+            learners: names_of(configuration, false),
         })
         .collect();
     let leaders = list(&history["leaders"])
         .iter()
         .map(|leader| Leader {
             fencing_epoch: number(&leader["fencing_epoch"]),
-            ballot: text(&leader["ballot"]),
-            member: name(&leader["member"]),
+            ballot: format_ballot(&leader["ballot"]),
+            member: name(&leader["ballot"]["member"]),
         })
         .collect();
     (configurations, leaders)
@@ -301,10 +313,10 @@ mod tests {
     fn history_uses_pod_names() {
         let (configurations, leaders) = parse_history(&json!({
             "configurations": [{
-                "version": 2, "slot": 7, "voters": ["a"], "learners": ["b"],
-                "names": [{"member": "a", "name": "demo-0"}, {"member": "b", "name": ""}],
+                "version": 2, "slot": 7,
+                "members": [{"member": "a", "name": "demo-0", "voter": true}, {"member": "b", "name": "", "voter": false}],
             }],
-            "leaders": [{"fencing_epoch": 3, "ballot": "1.a", "member": "a"}],
+            "leaders": [{"fencing_epoch": 3, "ballot": {"round": 1, "member": "a"}}],
         }));
         assert_eq!(configurations[0].voters, ["demo-0"]);
         assert_eq!(configurations[0].learners, ["b"]);

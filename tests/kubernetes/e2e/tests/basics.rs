@@ -57,14 +57,18 @@ fn leases_are_enabled_on_a_running_log() {
     let before = started();
     assert_eq!(test.append("log-0", &["one"]), [1]);
     let settings = &status("log-0")["settings"];
-    assert_eq!((&settings["version"], &settings["leases"]), (&1.into(), &false.into()), "{settings}");
-    assert_eq!(settings["retain_entries"], 1000, "the genesis carries the spec's settings");
+    assert_eq!(
+        (&settings["version"], &settings["reads"]["leases"]),
+        (&1.into(), &false.into()),
+        "{settings}"
+    );
+    assert_eq!(settings["retention"]["entries"], 1000, "the genesis carries the spec's settings");
     for (leases, version) in [(true, 2), (false, 3)] {
         test.patch("paxos", "log", &json!({"spec": {"reads": {"leases": leases}}}));
         for pod in ["log-0", "log-1", "log-2"] {
             test.wait(&format!("{pod} to know that leases are {leases}"), 60, || {
                 let settings = &status(pod)["settings"];
-                (settings["version"] == version && settings["leases"] == leases).then_some(())
+                (settings["version"] == version && settings["reads"]["leases"] == leases).then_some(())
             });
         }
         test.wait_log("log", 3);
