@@ -1,7 +1,7 @@
 //! Parsers for durations, times and sizes on the command line.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use synod_api::entry_json::read_time;
+use synod_api::rfc3339::read_time;
 
 /// Longest wait on the command line: a year.
 const MAX_WAIT: Duration = Duration::from_hours(365 * 24);

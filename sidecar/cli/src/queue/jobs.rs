@@ -14,7 +14,7 @@ use clap::Args;
 use clap::builder::PossibleValuesParser;
 use comfy_table::presets;
 use std::time::SystemTime;
-use synod_api::entry_json::format_time;
+use synod_api::rfc3339::format_time;
 use synod_client::{JobInfo, JobState, Queue};
 use synod_proto::v1;
 use synod_proto::v1::queues_client::QueuesClient;

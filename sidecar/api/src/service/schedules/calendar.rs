@@ -1,7 +1,7 @@
 //! Cron expressions in time zones, with Vixie cron's rules for daylight saving time: a fixed time that the change skips or
 //! repeats has one tick, and an interval follows real time.
 
-use crate::entry_json::format_time;
+use crate::rfc3339::format_time;
 use croner::parser::{CronParser, Year};
 use croner::{Cron, Weekday};
 use jiff::civil::{Date, DateTime};
@@ -149,7 +149,7 @@ impl Calendar for CronCalendar {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entry_json::read_time;
+    use crate::rfc3339::read_time;
     use proptest::prelude::*;
 
     /// The first three ticks in Berlin after a time, as month, day, hour and minute in UTC.
