@@ -80,14 +80,6 @@ pub fn encoded_page(page: Bytes) -> Entry {
     Entry { index: 0, payload: page, ..Entry::default() }
 }
 
-/// Replaces the placeholders of a response by their entries, for a caller that does not send it through [`Writer`].
-///
-/// # Errors
-/// If a placeholder has no encoded entries.
-pub fn decode_pages(response: &mut ReadResponse) -> Result<(), prost::DecodeError> {
-    take_placeholders(&mut response.entries).into_iter().try_for_each(|page| response.merge(page.payload))
-}
-
 fn take_placeholders(entries: &mut Vec<Entry>) -> Vec<Entry> {
     if entries.first().is_some_and(|entry| entry.index == 0) { std::mem::take(entries) } else { Vec::new() }
 }

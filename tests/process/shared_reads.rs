@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use synod_client::wire::channel;
-use synod_client::{Client, Consistency, Entry, ReadOptions, Reason, Resource, Start, Until};
+use synod_client::{Client, Consistency, Entry, ReadOptions, Reason, Start, Until};
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{Failure, ReadBatchRequest, ReadRequest};
 

@@ -19,7 +19,6 @@ use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::ReadView;
 use synod_net::connections::ResponseMemory;
 use synod_net::spans;
-use synod_proto::codec;
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
     Failure, ReadBatchRequest, ReadBatchResponse, ReadMode, ReadRequest, Reason, SubscribeRequest,
@@ -52,15 +51,7 @@ impl Service {
         Ok(Page { response: ReadBatchResponse { pages }, memory, permit })
     }
 
-    pub(crate) async fn read(&self, context: &RequestContext, request: ReadRequest) -> Result<Page> {
-        let mut page = self.read_encoded(context, request).await?;
-        codec::decode_pages(&mut page.response)
-            .map_err(|error| failure::rejected(Reason::Internal, error))?;
-        page.memory.bytes = page.response.entries.iter().map(memory_size).sum();
-        Ok(page)
-    }
-
-    /// As [`Service::read`], with a response that only the gRPC codec can send.
+    /// Returns a page that only the gRPC codec can send.
     pub(crate) async fn read_encoded(&self, context: &RequestContext, request: ReadRequest) -> Result<Page> {
         let consistency = request.consistency;
         let read = PageRead::new(&self.shared, context.remote.as_ref(), request, context.deadline)?;
@@ -76,15 +67,6 @@ impl Service {
             memory: ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) },
             permit,
         })
-    }
-
-    /// The lowest index at which this subscription can start now.
-    pub(crate) fn first_readable(
-        &self,
-        context: &RequestContext,
-        request: &SubscribeRequest,
-    ) -> Result<Index> {
-        Ok(subscribed(context, request)?.first_index(&self.shared.handle()))
     }
 
     pub(crate) async fn subscribe(
@@ -148,7 +130,7 @@ impl Service {
 }
 
 /// Adds to `COMPACTED` the newest checkpoint of `name`, if a reader can continue from it.
-pub(crate) fn add_checkpoint_hint(mut failure: Box<Failure>, handle: &Handle, name: &str) -> Box<Failure> {
+fn add_checkpoint_hint(mut failure: Box<Failure>, handle: &Handle, name: &str) -> Box<Failure> {
     if let (Reason::Compacted, Some(first)) = (failure.reason(), failure.first_index.map(Index)) {
         let newest = handle.checkpoints().borrow().get(name).last().map(|newest| newest.index);
         *failure = failure::compacted(first, newest.filter(|newest| newest.next() >= first));

@@ -118,11 +118,6 @@ impl Selection {
         self.footprint.get_or_init(|| Footprint::of(&self.query, view.handle.hasher()))
     }
 
-    /// The lowest index at which this reader can start now.
-    pub(crate) fn first_index(&self, handle: &Handle) -> Index {
-        self.first_in(&ReadView::new(handle))
-    }
-
     /// Where a feed starts that asks for all retained entries.
     pub(super) fn start_with_retained(&mut self, view: &ReadView) -> Index {
         let first = self.first_in(view);

@@ -14,7 +14,7 @@ use std::time::Duration;
 use synod_log::{Index, limits};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
-use synod_member::replica::log_view::{NameKind, ReadError};
+use synod_member::replica::log_view::{NameKind, ReadError, ReadView};
 use synod_net::access::is_category;
 use synod_net::connections::ResponseMemory;
 use synod_proto::v1::*;
@@ -49,7 +49,7 @@ pub(crate) fn row_tag(table: &str, key: &str) -> Result<String> {
 
 /// Fails if the default retention may have removed rows.
 fn check_complete(handle: &Handle, table: &str) -> Result<()> {
-    let first = rows::selection(format!("{table}:*"), Mode::Default)?.first_index(handle);
+    let first = rows::selection(format!("{table}:*"), Mode::Default)?.first_in(&ReadView::new(handle));
     if first <= Index(1) {
         return Ok(());
     }
