@@ -11,6 +11,8 @@ use serde::{Serialize, Serializer};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
+const TIME_BYTES: usize = "2030-01-31T12:00:00.123456789Z".len();
+
 /// An encoded message that serializes in its JSON form.
 #[derive(Debug)]
 pub struct Encoded<'a> {
@@ -147,7 +149,7 @@ impl Serialize for Value<'_> {
             },
             Kind::Duration => {
                 let span = prost_types::Duration::decode(bytes).map_err(S::Error::custom)?;
-                let nanos = total_nanos(span.seconds, span.nanos);
+                let nanos = i128::from(span.seconds) * 1_000_000_000 + i128::from(span.nanos);
                 match u64::try_from(nanos / 1_000_000) {
                     Ok(millis) if nanos % 1_000_000 == 0 => serializer.serialize_u64(millis),
                     _ => serializer.serialize_f64(nanos as f64 / 1e6),
@@ -155,14 +157,19 @@ impl Serialize for Value<'_> {
             }
             Kind::Timestamp => {
                 let time = prost_types::Timestamp::decode(bytes).map_err(S::Error::custom)?;
-                let time = OffsetDateTime::from_unix_timestamp_nanos(total_nanos(time.seconds, time.nanos));
-                time.ok().and_then(|time| time.format(&Rfc3339).ok()).serialize(serializer)
+                format_time(time, &mut [0; TIME_BYTES]).serialize(serializer)
             }
             Kind::Message(shape) => Encoded { shape, bytes }.serialize(serializer),
         }
     }
 }
 
-fn total_nanos(seconds: i64, nanos: i32) -> i128 {
-    i128::from(seconds) * 1_000_000_000 + i128::from(nanos)
+/// Every entry has a time, so this allocates nothing.
+fn format_time(time: prost_types::Timestamp, buffer: &mut [u8; TIME_BYTES]) -> Option<&str> {
+    let second = OffsetDateTime::from_unix_timestamp(time.seconds).ok()?;
+    let time = second.replace_nanosecond(time.nanos.try_into().ok()?).ok()?;
+    let mut unused = buffer.as_mut_slice();
+    time.format_into(&mut unused, &Rfc3339).ok()?;
+    let length = TIME_BYTES - unused.len();
+    str::from_utf8(&buffer[..length]).ok()
 }
