@@ -61,11 +61,16 @@ pub struct RequestError {
     pub state: Option<crate::MemberState>,
     /// The gRPC code, which is the only information if the connection failed.
     pub(crate) code: Code,
-    /// Whether the deadline passed before the member responded.
-    pub(crate) is_late: bool,
-    pub(crate) is_invalid_argument: bool,
+    pub(crate) local_cause: Option<LocalCause>,
     /// Set if a copy of a state is out of date: whether a read from the beginning can replace it.
     pub(crate) can_reload: Option<bool>,
+}
+
+/// Why this client has made up an error whose reason a member could have sent too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LocalCause {
+    NoResponse,
+    InvalidArgument,
 }
 
 impl RequestError {
@@ -84,8 +89,7 @@ impl RequestError {
             checkpoint: failure.checkpoint,
             fencing_epoch: failure.fencing_epoch,
             state: state.map(crate::MemberState::from),
-            is_late: false,
-            is_invalid_argument: false,
+            local_cause: None,
             can_reload: failure.can_reload,
         }
     }
@@ -103,16 +107,24 @@ impl RequestError {
     /// Returns whether no member answered: the connection failed, or nothing came before the deadline. A
     /// member that responds says what it waits for, also at the deadline.
     pub fn is_no_response(&self) -> bool {
-        self.reason == Reason::Transport || self.is_unreachable() || self.is_late
+        self.reason == Reason::Transport || self.is_unreachable() || self.is_late()
     }
 
     /// Returns whether the SDK rejected an argument, and sent nothing.
     pub fn is_invalid_argument(&self) -> bool {
-        self.is_invalid_argument
+        self.local_cause == Some(LocalCause::InvalidArgument)
+    }
+
+    /// Whether the deadline passed before the member responded.
+    pub(crate) fn is_late(&self) -> bool {
+        self.local_cause == Some(LocalCause::NoResponse)
     }
 
     pub(crate) fn invalid_argument(message: &str) -> RequestError {
-        RequestError { is_invalid_argument: true, ..RequestError::local(Reason::Invalid, message) }
+        RequestError {
+            local_cause: Some(LocalCause::InvalidArgument),
+            ..RequestError::local(Reason::Invalid, message)
+        }
     }
 
     /// Returns the error of every request of a closed client.
@@ -150,7 +162,7 @@ impl RequestError {
             // The transport reports its own timeout as CANCELLED.
             Code::DeadlineExceeded | Code::Cancelled if is_timeout(status) => {
                 let error = RequestError::local(Reason::Deadline, "no response arrived before the deadline");
-                RequestError { is_late: true, ..error }
+                RequestError { local_cause: Some(LocalCause::NoResponse), ..error }
             }
             code => RequestError { code, ..error },
         }

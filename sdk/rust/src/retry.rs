@@ -92,7 +92,8 @@ where
         // The last attempt may be too short for a response. Then the previous error is the more useful one, as is the
         // cause that a proxy has reported.
         let is_better = |previous: &RequestError| left < SHORT_TIMEOUT || previous.is_unreachable();
-        let error = previous.take().filter(|previous| error.is_late && is_better(previous)).unwrap_or(error);
+        let error =
+            previous.take().filter(|previous| error.is_late() && is_better(previous)).unwrap_or(error);
         let wait = error.retry_after.unwrap_or(backoff.next_delay());
         if !error.is_retryable() || Instant::now() + wait >= deadline {
             return Err(error);

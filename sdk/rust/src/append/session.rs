@@ -196,7 +196,7 @@ impl Ordered {
             }
         }
         // A proxy that is still dialing says nothing; the cause of its previous failure says more.
-        let cause = self.last_error.take().filter(|last| error.is_late && last.is_unreachable());
+        let cause = self.last_error.take().filter(|last| error.is_late() && last.is_unreachable());
         self.last_error = cause.or(Some(error));
         is_transient
     }
