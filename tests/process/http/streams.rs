@@ -155,7 +155,7 @@ async fn jobs_are_claimed_and_settled() {
     // The command prints the same.
     let printed =
         crate::common::command(&["queue", "get", "q", "-o", "json", "--socket", socket.to_str().unwrap()]);
-    assert_eq!(&serde_json::from_slice::<Value>(&printed.stdout).unwrap(), queue);
+    assert_eq!(&serde_json::from_slice::<Value>(&printed.stdout).unwrap()["queue"], queue);
 }
 
 #[tokio::test]

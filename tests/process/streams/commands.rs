@@ -155,7 +155,7 @@ async fn exit_code_of_a_command_settles_its_job() {
     assert_eq!(run_json(member, "queue jobs jobs --state dead")["entry"]["type"], "job");
     assert_eq!(run_json(member, "queue retry jobs --all-dead"), json!({"count": 1}));
 
-    let status = run_json(member, "queue get jobs");
+    let status = run_json(member, "queue get jobs")["queue"].take();
     assert_eq!([&status["backlog"], &status["acknowledged"], &status["oldest_index"]], [1, 1, 2]);
     assert_eq!(run_json(member, "queue list"), json!({"queues": [status]}));
     for words in ["queue list", "queue get jobs"] {

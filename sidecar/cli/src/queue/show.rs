@@ -75,11 +75,10 @@ pub(super) async fn list(client: &Client, output: Format) -> anyhow::Result<()> 
 
 pub(super) async fn one(client: &Client, name: String, output: Format) -> anyhow::Result<()> {
     let response = rpc!(client, QueuesClient::get_queue, GetQueueRequest { name, consistency: None }).await?;
-    let queue = response.queue.unwrap_or_default();
     if output == Format::Json {
-        return print_response(&queue);
+        return print_response(&response);
     }
-    let queue = &QueueStatus::from(queue);
+    let queue = &QueueStatus::from(response.queue.unwrap_or_default());
     let [lease, backoff, max_backoff] = [queue.lease, queue.backoff, queue.max_backoff].map(format_duration);
     let rows = [
         ("name", Some(queue.name.clone())),

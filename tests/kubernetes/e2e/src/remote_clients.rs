@@ -113,8 +113,8 @@ impl<'a> RemoteClients<'a> {
                     ["subscriber", "worker"].map(output)
                 );
                 let queue = self.synod(&["queue", "get", &format!("probes/{pod}"), "-o", "json"]);
-                let is_done =
-                    serde_json::from_str::<Value>(&queue).or_panic()["acknowledged"] == expected.len();
+                let is_done = serde_json::from_str::<Value>(&queue).or_panic()["queue"]["acknowledged"]
+                    == expected.len();
                 (is_done && output("subscriber").ok()?.lines().eq(&expected)).then_some(())
             });
         }

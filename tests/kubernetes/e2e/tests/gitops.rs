@@ -99,7 +99,7 @@ fn renamed_queue_continues_where_the_former_one_is() {
     let worker = "synod queue work charge -- synod --version";
     test.shell(&format!("kubectl -n {} exec log-0 -- {worker} > /dev/null 2>&1 &", test.namespace));
     test.wait("two finished jobs", 120, || {
-        (query(&test, "log-0", "queue get charge")["acknowledged"] == 2).then_some(())
+        (query(&test, "log-0", "queue get charge")["queue"]["acknowledged"] == 2).then_some(())
     });
 
     assert_eq!(plan(&test, &manifest("name: v2"), "", 4)["newQueues"]["v2"]["runs"], 2);
@@ -113,11 +113,11 @@ fn renamed_queue_continues_where_the_former_one_is() {
     test.apply(&renamed);
     wait_healthy(&test, "log");
     test.append("log-0", &["--type=charge", "three"]);
-    assert_eq!(query(&test, "log-0", "queue get v2")["backlog"], 1);
+    assert_eq!(query(&test, "log-0", "queue get v2")["queue"]["backlog"], 1);
 
     test.apply(&manifest("name: charge"));
     test.wait_condition("JobsReady", "ChangeBlocked", "renamed to v2");
-    assert_eq!(query(&test, "log-0", "queue get charge")["acknowledged"], 2);
+    assert_eq!(query(&test, "log-0", "queue get charge")["queue"]["acknowledged"], 2);
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn append_jobs(test: &Test, kind: &str, count: usize) {
 }
 
 fn backlog(test: &Test, queue: &str) -> Value {
-    query(test, "log-0", &format!("queue get {queue}"))["backlog"].take()
+    query(test, "log-0", &format!("queue get {queue}"))["queue"]["backlog"].take()
 }
 
 #[test]
