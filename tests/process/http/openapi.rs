@@ -83,29 +83,9 @@ async fn responses_match_the_api_description() {
     // Deletions come last.
     let (last, first): (Vec<_>, Vec<_>) = operations.iter().partition(|(method, ..)| method == "delete");
     for (method, path, operation) in first.into_iter().chain(last) {
-        let real = with_variable(
-            path,
-            if path.contains("{session}") {
-                "0000000000000001"
-            } else if path.contains("{index}") {
-                "1"
-            } else {
-                "billing"
-            },
-        );
+        let real = with_variable(path, variable_of(path));
         let method = method.to_ascii_uppercase();
-        let query = match real.rsplit('/').next().unwrap() {
-            "upload" => &*named,
-            _ if operation.to_string().contains(r#""name":"receipts""#) => "?receipts=1-1-1",
-            "renew" => "?token=1",
-            "release" => "?token=2",
-            "row" => "?key=k",
-            "rows" => "?keys=k",
-            "keys" => "?text=k",
-            "job" | "seek" => "?index=1",
-            "cancel" | "retry" => "?indexes=1",
-            _ => "",
-        };
+        let query = required_parameters(&real, operation, &named);
         let mut arguments = vec!["-X", &method];
         let bodies = &operation["requestBody"]["content"];
         match (&*method, &*real) {
@@ -232,4 +212,31 @@ async fn the_documented_commands_work() {
     // Not the tail: a redaction marker follows the erasure.
     assert_eq!(curl_ok(socket, "/v1/entries?reverse=true", &[]).await["entries"][0]["index"], 9);
     assert_eq!(curl_ok(socket, "/v1/queues/welcome", &[]).await["queue"]["acknowledged"], 1);
+}
+
+/// A value for the variable in a path.
+fn variable_of(path: &str) -> &'static str {
+    if path.contains("{session}") {
+        "0000000000000001"
+    } else if path.contains("{index}") {
+        "1"
+    } else {
+        "billing"
+    }
+}
+
+/// The query string that an operation needs. `named` is that of the saved checkpoint.
+fn required_parameters<'a>(real: &str, operation: &Value, named: &'a str) -> &'a str {
+    match real.rsplit('/').next().unwrap() {
+        "upload" => named,
+        _ if operation.to_string().contains(r#""name":"receipts""#) => "?receipts=1-1-1",
+        "renew" => "?token=1",
+        "release" => "?token=2",
+        "row" => "?key=k",
+        "rows" => "?keys=k",
+        "keys" => "?text=k",
+        "job" | "seek" => "?index=1",
+        "cancel" | "retry" => "?indexes=1",
+        _ => "",
+    }
 }

@@ -199,6 +199,12 @@ async fn invalid_queue_requests_are_rejected() {
     ] {
         assert_rejected(what, queues.create_queue(request).await, reason);
     }
+    check_invalid_job_requests(queues).await;
+}
+
+/// For a log whose only queue is `q`.
+async fn check_invalid_job_requests(mut queues: QueuesClient<tonic::transport::Channel>) {
+    let span = |seconds| Some(prost_types::Duration { seconds, nanos: 0 });
     let claim = |name: &str, max, wait| v1::ClaimRequest {
         queues: vec![name.into()],
         max,
