@@ -634,7 +634,7 @@ spec:
               queues:
                 description: Work queues. One that is removed from this list is kept with its jobs. A change needs no restart.
                 items:
-                  description: A work queue. Without `types` and `tags`, every entry is a job.
+                  description: A work queue. Without `types`, `tags` and `categories`, every entry is a job.
                   properties:
                     backoff:
                       description: 'The delay after the first failed attempt, doubled after each further one; 1s by default. Edit: reversible.'
@@ -642,6 +642,14 @@ spec:
                       nullable: true
                       pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
+                    categories:
+                      description: A job is in a stream of each of these categories, such as `order`. A change applies like one of `tags`.
+                      items:
+                        maxLength: 253
+                        minLength: 1
+                        type: string
+                      maxItems: 64
+                      type: array
                     deadLetterType:
                       description: 'When a job becomes a dead letter, an entry of this type is appended to its streams. Edit: reversible.'
                       maxLength: 255
@@ -746,7 +754,7 @@ spec:
                       - message: start needs either at or queue
                         rule: has(self.at) != has(self.queue)
                     tags:
-                      description: 'A job has all of these tags; `order:*` stands for a category. A change applies to the entries that are appended later. Edit: may need a confirmation.'
+                      description: 'A job has all of these tags. A change applies to the entries that are appended later. Edit: may need a confirmation.'
                       items:
                         maxLength: 255
                         minLength: 1
@@ -1252,6 +1260,11 @@ spec:
                     maxItems: 64
                     type: array
                     x-kubernetes-list-type: set
+                  loopback:
+                    description: |-
+                      Also serves the socket's API on 127.0.0.1:7404, for clients that cannot use a Unix socket. Each request needs the bearer
+                      token in the file `$SYNOD_LOOPBACK_TOKEN_FILE`. If it changes, the members restart one by one. Edit: reversible.
+                    type: boolean
                   mode:
                     description: 'File mode of the socket, octal. By default 0666. Only the pod''s own containers can reach the socket. Edit: reversible.'
                     maxLength: 5
@@ -1261,6 +1274,9 @@ spec:
                     - message: socket.mode must be an octal file mode of four digits in quotes, such as "0660"
                       rule: self.matches('^0[0-7]{3}$')
                 type: object
+                x-kubernetes-validations:
+                - message: 'socket.loopback excludes socket.allowedUids, because a TCP connection has no user: remove one of them'
+                  rule: '!has(self.loopback) || !self.loopback || !has(self.allowedUids) || size(self.allowedUids) == 0'
               storage:
                 default:
                   replaceLost:
