@@ -21,6 +21,7 @@ use axum::extract::{Request, State};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, Response, header};
 use axum::response::IntoResponse;
+use bytes::Bytes;
 use input::ApiRequest;
 use problem::Problem;
 use routes::{Handler, Route};
@@ -129,7 +130,7 @@ async fn handle(Backend { service, grpc }: Backend, request: ApiRequest, body: B
         Handler::WatchTable => events::watch_table(&service, request).await,
         Handler::FetchCheckpoint => checkpoints::fetch(&service, request).await,
         Handler::SaveCheckpoint => unreachable!("its body is streamed above"),
-        Handler::Openapi => json_response(&openapi::document()),
+        Handler::Openapi => Ok(json_text_response(openapi::document())),
     }
 }
 
@@ -147,10 +148,14 @@ fn json_response(value: &impl Serialize) -> ApiResult {
     let mut text = serde_json::to_vec(value).map_err(|error| Problem::new(Reason::Internal, error))?;
     // curl prints the response as it is, and the shell puts its next prompt right after it.
     text.push(b'\n');
+    Ok(json_text_response(text.into()))
+}
+
+fn json_text_response(text: Bytes) -> Response<Body> {
     let memory = ResponseMemory { bytes: text.len(), read_permit: None };
     let mut response = Response::new(Body::from(text));
     response.extensions_mut().insert(memory);
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
-    Ok(response)
+    response
 }

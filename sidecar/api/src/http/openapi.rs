@@ -3,19 +3,26 @@
 use super::parameters::{Form, Origin, Parameter};
 use super::problem;
 use super::routes::{self, Handler, Route};
+use bytes::Bytes;
 use prost::Message;
 use prost_reflect::FileDescriptor;
 use prost_types::FileDescriptorSet;
 use serde_json::{Map, Value, json};
 use std::collections::HashMap;
+use std::sync::LazyLock;
 use synod_proto::json::{Cardinality, Field, Kind, Shape};
 use synod_proto::v1::Failure;
 
 const JSON: &str = "application/json";
 const BYTES: &str = "application/octet-stream";
 
-/// The OpenAPI document.
-pub(super) fn document() -> Value {
+/// The OpenAPI document. It is generated once, because that takes milliseconds, and every client may request it.
+pub(super) fn document() -> Bytes {
+    static TEXT: LazyLock<Bytes> = LazyLock::new(|| format!("{}\n", generate()).into());
+    TEXT.clone()
+}
+
+fn generate() -> Value {
     let mut generator = Generator { comments: comments(), schemas: Map::new() };
     generator.add_problem();
     let mut paths = json!({});
