@@ -22,7 +22,7 @@ type brokenWatches struct {
 	opened atomic.Int32
 }
 
-func (b *brokenWatches) Watch(request *synodpb.WatchTableRequest, stream grpc.ServerStreamingServer[synodpb.WatchTableResponse]) error {
+func (b *brokenWatches) WatchTable(request *synodpb.WatchTableRequest, stream grpc.ServerStreamingServer[synodpb.WatchTableResponse]) error {
 	lost := status.New(codes.Unavailable, "lost")
 	compacted, _ := status.New(codes.OutOfRange, "").WithDetails(&synodpb.Failure{Reason: synodpb.Reason_REASON_COMPACTED})
 	step := []struct {

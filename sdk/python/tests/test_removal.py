@@ -16,7 +16,9 @@ ORDERS = Query(categories=["order"])
 
 
 def purge(cluster):
-    subprocess.run([cluster.program, "admin", "purge", "--data-dir", cluster.directory / "dev-0"], check=True, timeout=60)
+    subprocess.run(
+        [cluster.program, "admin", "purge", "--data-dir", cluster.directory / "dev-0"], check=True, timeout=60
+    )
 
 
 def test_a_load_begins_again_after_a_deletion_between_its_pages(synod_log, monkeypatch):

@@ -207,7 +207,7 @@ class _LoopRuntime(Runtime):
             reader.timeout = load.deadline - time.monotonic()
             if reader.timeout <= 0:
                 raise (load.failure or timed_out()).error()
-        elif page.next > page.last_index and not page.reset:
+        elif not page.more:
             # With the only page at hand, this does not block.
             return reader.load(first_page=page)
         return await self.call(functools.partial(reader.load, first_page=page))
