@@ -192,12 +192,13 @@ class AppendRequest:
             self.fields["conditions"] = self.fields.get("conditions", []) + encoded
 
     def _encode(self, copies: list[_Copy], condition: log_pb2.Condition | None) -> None:
-        if condition is not None:
-            self.fields["conditions"] = [condition]
         if self.jobs:
             receipts = [job.receipt for job in self.jobs]
             self.fields["ack"] = log_pb2.Acknowledgement(queue=self.jobs[0].queue, receipts=receipts)
         self.size += sum(message.ByteSize() for name, message in self.fields.items() if name != "fence")
+        if condition is not None:
+            self.fields["conditions"] = [condition]
+            self.size += condition.ByteSize()
         if self._headers or self._tags or any(copy.type or copy.tombstone or copy.due for copy in copies):
             self.fields["entries"] = [copy.encode() for copy in copies]
             self.size += sum(entry.ByteSize() for entry in self.fields["entries"])
