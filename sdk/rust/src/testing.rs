@@ -125,7 +125,7 @@ impl Cluster {
         &self.sockets[member]
     }
 
-    /// The folder with the members' data, for commands like `synod admin --data-dir DIRECTORY/dev-0`.
+    /// The folder with the members' data, for commands like `synod admin purge --data-dir DIRECTORY/dev-0`.
     #[must_use]
     pub fn directory(&self) -> &Path {
         self.directory.path()
