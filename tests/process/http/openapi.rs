@@ -77,7 +77,7 @@ async fn responses_match_the_api_description() {
     curl_ok(socket, "/v1/consumers/billing?index=0", &["-X", "PUT"]).await;
     curl_ok(socket, "/v1/entries", &["-d", "x"]).await;
     curl_ok(socket, "/v1/queues/billing?types=job", &["-X", "PUT"]).await;
-    curl_ok(socket, "/v1/schedules/billing?config.cron=@yearly", &["-X", "PUT"]).await;
+    curl_ok(socket, "/v1/schedules/billing?config.cron=@yearly&config.entry.text=x", &["-X", "PUT"]).await;
     let saved = curl_ok(socket, "/v1/checkpoints/1", &["-X", "PUT", "-d", "x"]).await;
     let named = format!("?length=1&digest={}", saved["checkpoint"]["digest"].as_str().unwrap());
     // Deletions come last.

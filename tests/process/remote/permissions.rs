@@ -75,7 +75,7 @@ async fn member_exports_what_the_permission_table_says() {
     for (method, path) in all_requests(&secured).await {
         let uri = crate::http::with_variable(&path, if path.contains("{index}") { "0" } else { "x" });
         let uri = match (&*method, &*uri) {
-            ("PUT", "/v1/schedules/x") => uri + "?config.cron=@yearly",
+            ("PUT", "/v1/schedules/x") => uri + "?config.cron=@yearly&config.entry.text=x",
             (_, "/v1/tables/x/row") => uri + "?key=k",
             _ => uri,
         };

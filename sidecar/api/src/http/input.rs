@@ -1,8 +1,9 @@
 //! Turns the URL and the body of a request into its message. Anything unknown is rejected, never ignored.
 
+use super::handler::Handler;
 use super::parameters::{Form, Origin, Parameter, REQUEST, Step};
 use super::problem::Problem;
-use super::routes::{Handler, Route};
+use super::routes::Route;
 use crate::service::RequestContext;
 use crate::service::checkpoints::CHUNK_TIMEOUT;
 use axum::body::{Body, BodyDataStream};

@@ -1,8 +1,9 @@
 //! The OpenAPI 3.1 document, generated from the routes, the descriptors and the comments in the .proto files.
 
+use super::handler::Handler;
 use super::parameters::{Form, Origin, Parameter};
 use super::problem;
-use super::routes::{self, Handler, Route};
+use super::routes::{self, Route};
 use bytes::Bytes;
 use prost::Message;
 use prost_reflect::FileDescriptor;

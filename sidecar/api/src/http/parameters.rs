@@ -5,7 +5,7 @@
 //! - `consistency=sequential&at_least=4` chooses a consistency and sets its fields;
 //! - `types`, `tags` and `categories` make a query of one item.
 
-use super::routes::Handler;
+use super::handler::Handler;
 use synod_proto::json::{Cardinality, Field, Kind, Shape};
 use synod_proto::v1::{NewEntry, QueryItem};
 

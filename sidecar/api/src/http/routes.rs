@@ -1,8 +1,8 @@
 //! The method and the path of each RPC. Both the server and /openapi.json use this table.
 
+use super::handler::Handler::{self, *};
 use super::parameters::{self, Parameter};
 use super::problem::Problem;
-use Handler::*;
 use axum::http::{Method, Uri};
 use prost_reflect::MethodDescriptor;
 use std::sync::LazyLock;
@@ -74,27 +74,6 @@ const TABLE: &[(&str, &str, Handler)] = &[
     ("GET /v1/info", "Cluster/ServerInfo", Unary),
     ("GET /openapi.json", "Cluster/ServerInfo", Openapi),
 ];
-
-/// What serves a route.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Handler {
-    /// The transcoder.
-    Unary,
-    /// The transcoder. The request always has the message with this name, whose parameters need no prefix.
-    UnaryWith(&'static str),
-    Append,
-    DeleteStream,
-    PutRow,
-    DeleteRow,
-    Subscribe,
-    WatchRole,
-    WatchLock,
-    WatchLocks,
-    WatchTable,
-    FetchCheckpoint,
-    SaveCheckpoint,
-    Openapi,
-}
 
 /// A line of the table, with what the descriptors say about it.
 #[derive(Debug)]
