@@ -79,13 +79,13 @@ impl World {
     /// First the rate of requests, then the subscriptions.
     fn full_quota(&mut self) -> anyhow::Result<()> {
         for (quota, command, reason) in [
-            (json!({"requestsPerSecond": 1}), "status", "QUOTA_EXCEEDED"),
-            (json!({"subscriptions": 1}), "role", "NO_CAPACITY/SUBSCRIPTION"),
+            (json!({"requestsPerSecond": 1}), &["status"][..], "QUOTA_EXCEEDED"),
+            (json!({"subscriptions": 1}), &["admin", "role"], "NO_CAPACITY/SUBSCRIPTION"),
         ] {
             self.cluster.change_access(&AccessChange::Quota(quota))?;
             self.balancer.reconnect(Route { member: Some(0), ..Route::default() });
             std::thread::sleep(OUTAGE / 2);
-            self.await_rejection(&[command, "--timeout=500ms"], reason)?;
+            self.await_rejection(&[command, &["--timeout=500ms"]].concat(), reason)?;
         }
         self.cluster.change_access(&AccessChange::Quota(json!({})))
     }
