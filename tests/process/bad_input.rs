@@ -187,7 +187,7 @@ async fn append_of_version_0_1_0_is_rejected() {
     let status = client.unary(request, "/synod.v1.Log/Append".parse().unwrap(), Raw).await.unwrap_err();
     assert_eq!(
         Failure::from_status(&status).unwrap().kind(),
-        Reason::Invalid.of(Resource::Entry),
+        Reason::Invalid.of(Resource::Request),
         "{status}"
     );
 }

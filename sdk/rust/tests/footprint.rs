@@ -15,7 +15,7 @@ const NEEDLESS: [&str; 8] =
 const THEIRS: [&str; 9] =
     ["tonic::", "prost::", "hyper", "Channel", "Streaming<", "&Status", ": Status)", "Code", "v1::"];
 /// The only re-export of generated messages, see docs/socket.md: one enum of reasons for all callers.
-const SHARED: &str = "pub use synod_proto::v1::{Outcome, Reason};";
+const SHARED: &str = "pub use synod_proto::v1::{Outcome, Reason, Resource};";
 
 fn here() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
