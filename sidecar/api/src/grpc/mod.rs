@@ -3,6 +3,7 @@
 pub(crate) mod append_stream;
 mod checkpoint_upload;
 mod deadline;
+pub(crate) mod direct;
 mod middleware;
 pub(crate) mod standard_services;
 mod unbuffered;
@@ -10,6 +11,7 @@ mod unbuffered;
 use super::log_id;
 use super::service::read::pages::Page;
 use super::service::{RequestContext, Service};
+use bytes::Bytes;
 pub(crate) use middleware::WithErrorDetails;
 use std::sync::Arc;
 use synod_net::connections::{PagePermitExtension, RequestMetrics};
@@ -73,12 +75,26 @@ pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes
     standard_services::reflection_service().into_iter().fold(routes, Routes::add_service)
 }
 
+/// The unary RPC whose request has this name, such as `ReadRequest`.
+pub(crate) fn direct_rpc(request_name: &str) -> Option<direct::Rpc> {
+    let services = [
+        (LOG, MAX_LOG_MESSAGE_BYTES),
+        (CHECKPOINTS, MAX_CHECKPOINT_MESSAGE_BYTES),
+        (CONSUMERS, MAX_SMALL_MESSAGE_BYTES),
+        (QUEUES, MAX_QUEUE_MESSAGE_BYTES),
+        (LOCKS, MAX_VALUE_MESSAGE_BYTES),
+        (TABLES, MAX_TABLE_MESSAGE_BYTES),
+        (SCHEDULES, MAX_VALUE_MESSAGE_BYTES),
+        (CLUSTER, MAX_SMALL_MESSAGE_BYTES),
+    ];
+    services.into_iter().find_map(|(calls, max_request_bytes)| {
+        let (_, call) = *calls.iter().find(|(name, _)| *name == request_name)?;
+        Some(direct::Rpc { call: call?, max_request_bytes })
+    })
+}
+
 /// Splits a request into its context and its message.
-pub(crate) fn split_request<T>(mut request: Request<T>) -> (RequestContext, T) {
-    // A request that was transcoded from HTTP has its context already.
-    if let Some(context) = request.extensions_mut().remove() {
-        return (context, request.into_inner());
-    }
+pub(crate) fn split_request<T>(request: Request<T>) -> (RequestContext, T) {
     let timeout = deadline::requested_timeout(request.metadata().as_ref());
     (RequestContext::new(request.extensions(), timeout), request.into_inner())
 }
@@ -94,10 +110,23 @@ fn page_response<T>(page: Page<T>) -> Response<T> {
 
 /// Implements a service trait. A line `rpc(Request) -> Response = method;` implements an RPC by that method of [`Service`],
 /// and `= method, convert;` also names the function that makes a response of its result. Other items follow as written.
+/// The constant after `as` lists the same RPCs for [`direct_rpc`], by the names of their requests.
 macro_rules! adapt {
     (@convert) => { Response::new };
     (@convert $convert:ident) => { $convert };
-    ($service:ident { $($rpc:ident($request:ty) -> $response:ty = $method:ident $(, $convert:ident)?;)* } $($others:tt)*) => {
+    (@direct $method:ident streaming_response) => { None };
+    (@direct $method:ident $($convert:ident)?) => {{
+        fn call<'a>(service: &'a Arc<Service>, context: &'a RequestContext, request: Bytes) -> direct::Pending<'a> {
+            Box::pin(async move {
+                let convert = adapt!(@convert $($convert)?);
+                direct::encode(convert(service.$method(context, direct::decode(request)?).await?)).await
+            })
+        }
+        Some(call as direct::Call)
+    }};
+    ($service:ident as $calls:ident { $($rpc:ident($request:ty) -> $response:ty = $method:ident $(, $convert:ident)?;)* } $($others:tt)*) => {
+        const $calls: &[(&str, Option<direct::Call>)] = &[$((stringify!($request), adapt!(@direct $method $($convert)?))),*];
+
         #[tonic::async_trait]
         impl $service for Adapter {
             $(async fn $rpc(&self, request: Request<$request>) -> RpcResult<$response> {
@@ -111,7 +140,7 @@ macro_rules! adapt {
 }
 
 adapt! {
-    Log {
+    Log as LOG {
         append(AppendRequest) -> AppendResponse = append;
         open_session(OpenSessionRequest) -> OpenSessionResponse = open_session;
         close_session(CloseSessionRequest) -> CloseSessionResponse = close_session;
@@ -137,7 +166,7 @@ adapt! {
 }
 
 adapt! {
-    Consumers {
+    Consumers as CONSUMERS {
         register_consumer(RegisterConsumerRequest) -> RegisterConsumerResponse = register_consumer;
         advance_consumer(AdvanceConsumerRequest) -> AdvanceConsumerResponse = advance_consumer;
         seek_consumer(SeekConsumerRequest) -> SeekConsumerResponse = seek_consumer;
@@ -148,7 +177,7 @@ adapt! {
 }
 
 adapt! {
-    Queues {
+    Queues as QUEUES {
         create_queue(CreateQueueRequest) -> CreateQueueResponse = create_queue;
         claim(ClaimRequest) -> ClaimResponse = claim;
         settle(SettleRequest) -> SettleResponse = settle;
@@ -164,7 +193,7 @@ adapt! {
 }
 
 adapt! {
-    Locks {
+    Locks as LOCKS {
         acquire_lock(AcquireLockRequest) -> AcquireLockResponse = acquire_lock;
         renew_lock(RenewLockRequest) -> RenewLockResponse = renew_lock;
         release_lock(ReleaseLockRequest) -> ReleaseLockResponse = release_lock;
@@ -178,7 +207,7 @@ adapt! {
 }
 
 adapt! {
-    Tables {
+    Tables as TABLES {
         get_rows(GetRowsRequest) -> GetRowsResponse = get_rows, page_response;
         list_rows(ListRowsRequest) -> ListRowsResponse = list_rows, page_response;
         watch_table(WatchTableRequest) -> RpcStream<WatchTableResponse> = watch_table, streaming_response;
@@ -187,7 +216,7 @@ adapt! {
 }
 
 adapt! {
-    Schedules {
+    Schedules as SCHEDULES {
         put_schedule(PutScheduleRequest) -> PutScheduleResponse = put_schedule;
         get_schedule(GetScheduleRequest) -> GetScheduleResponse = get_schedule;
         list_schedules(ListSchedulesRequest) -> ListSchedulesResponse = list_schedules;
@@ -196,7 +225,7 @@ adapt! {
 }
 
 adapt! {
-    Checkpoints {
+    Checkpoints as CHECKPOINTS {
         get_upload(GetUploadRequest) -> GetUploadResponse = get_upload;
         list_checkpoints(ListCheckpointsRequest) -> ListCheckpointsResponse = list_checkpoints;
         delete_checkpoints(DeleteCheckpointsRequest) -> DeleteCheckpointsResponse = delete_checkpoints;
@@ -211,7 +240,7 @@ adapt! {
 }
 
 adapt! {
-    Cluster {
+    Cluster as CLUSTER {
         status(StatusRequest) -> StatusResponse = status;
         history(HistoryRequest) -> HistoryResponse = history;
         server_info(ServerInfoRequest) -> ServerInfoResponse = server_info;

@@ -52,7 +52,7 @@ impl ApiRequest {
         }
         let message = parser.finish();
         // The listener counts the fields only of requests that arrive as gRPC.
-        if has_too_many_fields(self.route.rpc_path.path(), &message) {
+        if has_too_many_fields(&self.route.rpc_path, &message) {
             let advice = "the request has too many entries or other values: split it into several requests";
             return Err(Problem::new(Reason::TooLarge.of(Resource::Request), advice));
         }

@@ -40,17 +40,9 @@ pub(crate) use routes::route_name;
 
 type ApiResult = Result<Response<Body>, Problem>;
 
-/// What serves the requests.
-#[derive(Clone)]
-struct Backend {
-    service: Arc<Service>,
-    grpc: Routes,
-}
-
-/// The interface that a member serves besides `grpc`.
-pub(crate) fn http_api(service: &Arc<Service>, grpc: Routes) -> HttpApi {
-    let backend = Backend { service: service.clone(), grpc: grpc.prepare() };
-    let router = Router::new().fallback(serve).with_state(backend);
+/// The interface that a member serves besides gRPC.
+pub(crate) fn http_api(service: &Arc<Service>) -> HttpApi {
+    let router = Router::new().fallback(serve).with_state(service.clone());
     HttpApi { routes: Routes::from(router), problem: rejection_response, is_streaming }
 }
 
@@ -67,7 +59,7 @@ pub(crate) fn error_response(failure: Failure, is_http: bool) -> Response<Body> 
 /// 404 or 405 from [`dispatch`].
 pub(crate) fn rpc_path(request: &Parts) -> &'static str {
     routes::find(&request.method, request.uri.path())
-        .map_or("/synod.v1.Cluster/ServerInfo", |route| route.rpc_path.path())
+        .map_or("/synod.v1.Cluster/ServerInfo", |route| route.rpc_path.as_str())
 }
 
 /// Whether a request's body is consumed as it arrives, and is never in memory as a whole.
@@ -76,19 +68,19 @@ fn is_streaming(request: &Parts) -> bool {
         .is_ok_and(|route| route.handler == Handler::SaveCheckpoint)
 }
 
-async fn serve(State(backend): State<Backend>, request: Request) -> Response<Body> {
-    let log = LogHeader::new(backend.service.shared.clone()).for_request(request.headers());
-    let mut response = dispatch(backend, &log, request).await.unwrap_or_else(Problem::into_response);
+async fn serve(State(service): State<Arc<Service>>, request: Request) -> Response<Body> {
+    let log = LogHeader::new(service.shared.clone()).for_request(request.headers());
+    let mut response = dispatch(service, &log, request).await.unwrap_or_else(Problem::into_response);
     log.add_to_response(response.headers_mut());
     response
 }
 
-async fn dispatch(backend: Backend, log: &LogHeader, request: Request) -> ApiResult {
+async fn dispatch(service: Arc<Service>, log: &LogHeader, request: Request) -> ApiResult {
     let (parts, body) = request.into_parts();
     let route = routes::find(&parts.method, parts.uri.path());
     let is_append = route.as_ref().is_ok_and(|route| route.rpc.name() == "Append");
     let result = match route.and_then(|route| parse_head(route, log, parts)) {
-        Ok(request) => handle(backend, request, body).await,
+        Ok(request) => handle(service, request, body).await,
         Err(problem) => {
             input::drain(&mut body.into_data_stream()).await;
             Err(problem)
@@ -109,7 +101,7 @@ fn parse_head(route: &'static Route, log: &LogHeader, parts: Parts) -> Result<Ap
     Ok(ApiRequest { route, arguments, headers: parts.headers, context })
 }
 
-async fn handle(Backend { service, grpc }: Backend, request: ApiRequest, body: Body) -> ApiResult {
+async fn handle(service: Arc<Service>, request: ApiRequest, body: Body) -> ApiResult {
     let route = request.route;
     if route.handler == Handler::SaveCheckpoint {
         return Box::pin(checkpoints::save(&service, request, body)).await;
@@ -120,7 +112,7 @@ async fn handle(Backend { service, grpc }: Backend, request: ApiRequest, body: B
         return Err(Problem::invalid("this request has no body: pass its options as URL parameters"));
     }
     match route.handler {
-        Handler::Unary | Handler::UnaryWith(_) => transcoder::call(grpc, request, body).await,
+        Handler::Unary | Handler::UnaryWith(_) => transcoder::call(&service, request, body).await,
         Handler::Append => appends::append(&service, request, body).await,
         Handler::DeleteStream => appends::delete_stream(&service, request).await,
         Handler::PutRow => appends::put_row(&service, request, body).await,

@@ -57,7 +57,7 @@ impl Problem {
         failure::rejected(reason, message).into()
     }
 
-    /// The problem for a status with which the listener or a service rejected a request.
+    /// The problem for a status with which the listener rejected a request.
     pub(super) fn from_status(status: &Status) -> Problem {
         Failure::from_status(status)
             .map_or_else(|| Problem::new(Reason::Internal, status.message()), Problem::from)

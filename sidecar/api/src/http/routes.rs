@@ -3,7 +3,8 @@
 use super::handler::Handler::{self, *};
 use super::parameters::{self, Parameter};
 use super::problem::Problem;
-use axum::http::{Method, Uri};
+use crate::grpc::{direct, direct_rpc};
+use axum::http::Method;
 use prost_reflect::MethodDescriptor;
 use std::sync::LazyLock;
 use synod_proto::json::{self, Shape};
@@ -85,7 +86,9 @@ pub(super) struct Route {
     pub(super) variable: Option<Variable>,
     pub(super) handler: Handler,
     pub(super) rpc: MethodDescriptor,
-    pub(super) rpc_path: Uri,
+    pub(super) rpc_path: String,
+    /// Unset for a streaming RPC.
+    pub(super) direct: Option<direct::Rpc>,
     pub(super) request: &'static Shape,
     pub(super) response: &'static Shape,
     pub(super) parameters: Vec<Parameter>,
@@ -130,7 +133,8 @@ impl Route {
             path,
             variable,
             handler,
-            rpc_path: format!("/synod.v1.{rpc_name}").parse().ok()?,
+            rpc_path: format!("/synod.v1.{rpc_name}"),
+            direct: direct_rpc(rpc.input().name()),
             request,
             response: Shape::named(rpc.output().full_name()),
             parameters: parameters::of_route(request, handler, variable.map(|variable| variable.name)),
@@ -202,6 +206,11 @@ mod tests {
     fn no_route_or_parameter_hides_another() {
         for route in all() {
             assert_eq!(route_name(&route.method.parse().unwrap(), route.path), Some(route.name));
+            assert!(
+                route.direct.is_some() || !matches!(route.handler, Unary | UnaryWith(_)),
+                "{}",
+                route.name
+            );
             let names = BTreeSet::from_iter(route.parameters.iter().map(|parameter| parameter.name.as_str()));
             assert_eq!(names.len(), route.parameters.len(), "{}: {names:?}", route.name);
             assert!(route.variable.is_none_or(|variable| names.contains(variable.name)), "{}", route.name);

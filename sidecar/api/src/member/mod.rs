@@ -440,7 +440,7 @@ impl Member {
             ServeOptions { budgets, allowed, http_api, observer: observer(requests), gates: None }
         };
         self.serve_unix(router, path, ADMIN_MODE, listener_limits.admin_socket, options(&[], None)).await?;
-        let http_api = crate::http::http_api(service, applications.clone());
+        let http_api = crate::http::http_api(service);
         self.serve_client_port(applications.clone(), http_api.clone(), context.tls.clone(), services).await?;
         // The application socket opens last, so that an application that can connect is also served.
         let (path, mode) = (self.config.socket.clone(), self.config.socket_mode);
