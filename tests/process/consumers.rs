@@ -164,7 +164,10 @@ async fn cli_matches_the_api() {
     assert_eq!(output(&["register", "billing", "--expiry", "3600s"]), "1\n");
     let short = run(member, &["register", "billing", "--expiry", "9s"]);
     assert!(!short.status.success() && stderr(&short).contains("10 s"), "{}", stderr(&short));
-    assert_eq!(json(output(&["get", "billing", "-o", "json"]))["consumer"], list["consumers"][0]);
+    assert_eq!(
+        json(output(&["get", "billing", "-o", "json"]))["consumer"],
+        json(output(&["list", "-o", "json"]))["consumers"][0]
+    );
     output(&["delete", "mail"]);
     let unknown = run(member, &["advance", "mail", "3"]);
     assert!(!unknown.status.success() && stderr(&unknown).contains("register it first"));

@@ -7,14 +7,45 @@ use crate::log_id;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message;
+use sha2::{Digest, Sha256};
 use synod_log::history::History;
 use synod_log::reads::{ReaderCopy, ResumeToken};
 use synod_log::{ClusterId, Index, Time};
 use synod_member::failure::{self, Result};
 use synod_member::replica::shared::Shared;
+use synod_proto::v1::Query;
 
 /// The longest text that is decoded, in bytes.
 const MAX_BYTES: usize = 1_024;
+
+/// A hash of what a reader selects, whatever the order of its names; 0 for the whole log. It detects mistakes, not forgeries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct QueryHash(u32);
+
+impl QueryHash {
+    pub(crate) fn of(query: &Query) -> QueryHash {
+        let mut all = 0_u32;
+        for item in &query.items {
+            let mut sum = 0_u32;
+            for (kind, names) in [(b't', &item.types), (b's', &item.tags), (b'c', &item.categories)] {
+                sum = names.iter().fold(sum, |sum, name| sum.wrapping_add(hash_name(kind, name)));
+            }
+            // Not linear, so that "a and b" differs from "a or b".
+            all = all.wrapping_add(sum.reverse_bits());
+        }
+        QueryHash(all)
+    }
+
+    /// As [`QueryHash::of`], for [`Query::of_stream`].
+    pub(crate) fn of_stream(stream: &str) -> QueryHash {
+        QueryHash(hash_name(b's', stream).reverse_bits())
+    }
+}
+
+fn hash_name(kind: u8, name: &str) -> u32 {
+    let digest = Sha256::new().chain_update([kind]).chain_update(name).finalize();
+    u32::from_le_bytes([digest[0], digest[1], digest[2], digest[3]])
+}
 
 /// What a reader has got so far.
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -42,6 +73,12 @@ pub(crate) struct Position {
     /// The start time of a subscription that no entry has reached yet, in microseconds.
     #[prost(uint64, optional, tag = "8")]
     start_time: Option<u64>,
+    /// See [`QueryHash`].
+    #[prost(fixed32, tag = "9")]
+    query: u32,
+    /// Whether it is the end of the log, and the reader has no entries.
+    #[prost(bool, tag = "10")]
+    is_tail: bool,
     /// The halves of the log id. They come last, so that a truncated position is invalid.
     #[prost(fixed64, optional, tag = "14")]
     log_high: Option<u64>,
@@ -72,6 +109,14 @@ impl Position {
         Position { page_stamp: Some(token.stamp), ..Position::new(through, token.seen) }
     }
 
+    pub(crate) fn of_tail(last: Index, token: ResumeToken) -> Position {
+        Position { is_tail: true, ..Position::of_feed(last, token) }
+    }
+
+    pub(crate) fn with_query(self, QueryHash(query): QueryHash) -> Position {
+        Position { query, ..self }
+    }
+
     pub(crate) fn with_state_token(self, state_token: u64) -> Position {
         Position { state_token, ..self }
     }
@@ -96,19 +141,31 @@ impl Position {
         self.backward_next.is_some()
     }
 
-    fn seen(&self) -> Index {
+    pub(crate) fn seen(&self) -> Index {
         Index(self.through.wrapping_add_signed(self.seen_offset))
     }
 
-    /// The index at which a read in this direction continues.
-    pub(crate) fn start(&self, is_backward: bool) -> Result<Index> {
+    /// The index at which a read in this direction continues. The request's `from`, unless it is 0, can skip ahead but not go back,
+    /// so that a client may repeat its first request with each new position.
+    pub(crate) fn start(&self, from: u64, is_backward: bool) -> Result<Index> {
+        if self.is_tail && from > 0 {
+            return Ok(Index(from));
+        }
         if !is_backward {
-            return Ok(self.through().next());
+            return Ok(self.through().next().max(Index(from)));
         }
         match self.backward_next.unwrap_or(self.through) {
             0 => Err(failure::invalid("no entry precedes this `position`: stop at the page without `more`")),
-            next => Ok(Index(next)),
+            next if from == 0 => Ok(Index(next)),
+            next => Ok(Index(next.min(from))),
         }
+    }
+
+    /// The position after one entry of the subscription's message whose position is `text`; `None` if that is invalid.
+    pub(crate) fn within_message(text: &str, entry: Index) -> Option<String> {
+        let (end, log) = Position::from_text(text)?;
+        let Position { through, seen_offset, .. } = Position::new(entry, end.seen());
+        Some(Position { through, seen_offset, ..end }.to_text(log))
     }
 
     /// For a feed that continues here.
@@ -146,8 +203,12 @@ impl Position {
         has_successors.then_some((position, ClusterId(log.to_be_bytes())))
     }
 
-    /// The position in a request; `None` if it is empty. Fails if it is damaged, or of another log.
-    pub(crate) fn parse(shared: &Shared, text: &str) -> Result<Option<Position>> {
+    /// The position in a request; `None` if it is empty. Fails if it is damaged, or of another log or query.
+    pub(crate) fn parse(
+        shared: &Shared,
+        text: &str,
+        query: impl FnOnce() -> QueryHash,
+    ) -> Result<Option<Position>> {
         if text.is_empty() {
             return Ok(None);
         }
@@ -155,6 +216,12 @@ impl Position {
             return Err(failure::invalid("`position` must be that of an earlier response, unchanged"));
         };
         log_id::check_id(shared, log)?;
+        // Whoever has read the whole log has seen the matches of any query.
+        if position.query != 0 && QueryHash(position.query) != query() {
+            return Err(failure::invalid(
+                "`position` is of a read of other entries: send it with the same stream or query",
+            ));
+        }
         Ok(Some(position))
     }
 }

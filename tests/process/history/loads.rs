@@ -53,8 +53,11 @@ async fn batched_loads_return_whole_streams_from_every_tier() {
     model.check(&client, 7).await;
     join_all((0..2 * STREAMS).map(|stream| model.check(&client, stream % STREAMS))).await;
 
-    let reads =
-        (0..STREAMS).map(|stream| ReadRequest { stream: Some(format!("s:{stream}")), ..Default::default() });
+    let reads = (0..STREAMS).map(|stream| ReadRequest {
+        stream: Some(format!("s:{stream}")),
+        mode: synod_proto::v1::ReadMode::Events.into(),
+        ..Default::default()
+    });
     let request = ReadBatchRequest { reads: reads.collect(), consistency: None };
     let response = LogClient::new(channel(&member.socket).unwrap()).read_batch(request).await.unwrap();
     assert!(response.get_ref().pages.iter().all(|page| page.next == 0), "a page was cut short");

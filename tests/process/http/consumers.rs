@@ -69,7 +69,7 @@ async fn consumers_block_trimming_and_trims_are_reported() {
         assert_eq!(response.reason(), (410, "COMPACTED"), "{path}");
         assert!(response.body["first_index"].as_u64().unwrap() >= first, "{response:?}");
     }
-    let page = curl_ok(socket, "/v1/entries?limit=1&retained_only=true", &[]).await;
+    let page = curl_ok(socket, "/v1/entries?limit=1", &[]).await;
     // The log is trimmed further.
     let index = page["entries"][0]["index"].as_u64().unwrap();
     let now = curl_ok(socket, "/v1/tail", &[]).await["first_index"].as_u64().unwrap();

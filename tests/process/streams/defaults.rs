@@ -35,6 +35,7 @@ async fn follow(log: &mut LogClient<Channel>, mut position: String) -> Result<(V
     let request = SubscribeRequest {
         stream: Some("a:1".into()),
         position: position.clone(),
+        start: Some(subscribe_request::Start::From(1)),
         end: Some(End::Tail(AtTail {})),
         ..Default::default()
     };
@@ -87,10 +88,10 @@ async fn every_reader_accepts_every_position_of_its_log() {
     for tag in ["a:1", "b:1", "a:1"] {
         log.append(event(&[tag])).await.unwrap();
     }
-    let mut positions = vec![log.tail(TailRequest::default()).await.unwrap().into_inner().position];
+    let mut positions = vec![read_all(&mut log, ReadRequest::default()).await.1];
     for mode in [ReadMode::State, ReadMode::Events, ReadMode::Raw] {
         let request = ReadRequest { mode: mode.into(), ..load("a:1") };
-        let (forward, first) = read_all(&mut log, request.clone()).await;
+        let (forward, first) = read_all(&mut log, ReadRequest { from: 1, ..request.clone() }).await;
         let (backward, second) = read_all(&mut log, ReadRequest { reverse: true, ..request }).await;
         assert_eq!((forward, backward), (vec![1, 3], vec![3, 1]));
         positions.extend([first, second]);
@@ -153,4 +154,49 @@ async fn an_unknown_field_is_never_ignored() {
     );
     assert!(rejected.message.contains("field 2 of synod.v1.AppendRequest"), "{rejected:?}");
     assert_eq!(rejected.outcome(), Outcome::NotAppended);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_position_that_proves_nothing_is_rejected() {
+    let cluster = Cluster::start_formed(1).await;
+    let mut log = connect(&cluster.members[0]).await;
+    log.append(event(&["a:1"])).await.unwrap();
+    let (_, of_other) = read_all(&mut log, load("a:2")).await;
+    let mut not_cacheable = at_version("a:1", 1);
+    not_cacheable.conditions[0].position =
+        read_all(&mut log, ReadRequest { reverse: true, ..load("a:1") }).await.1;
+    let failures = [
+        failure(log.read(ReadRequest { position: of_other.clone(), ..load("a:1") }).await),
+        failure(follow(&mut log, of_other.clone()).await),
+        failure(log.append(unless_changed(of_other)).await),
+        failure(log.append(not_cacheable).await),
+    ];
+    assert_eq!(failures.map(|failure| failure.reason()), [Reason::Invalid; 4]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_is_behind_a_position_does_not_continue_it() {
+    let mut cluster = Cluster::start_formed(3).await;
+    let behind = (cluster.leader().await + 1) % 3;
+    connect(&cluster.members[behind]).await.append(event(&["a:1"])).await.unwrap();
+    cluster.members[behind].kill();
+    let mut log = connect(&cluster.members[(behind + 1) % 3]).await;
+    for _ in 0..3 {
+        log.append(event(&["a:1"])).await.unwrap();
+    }
+    let newest = ReadRequest { reverse: true, limit: 1, ..load("a:1") };
+    let position = log.read(newest.clone()).await.unwrap().into_inner().position;
+    for other in [1, 2] {
+        cluster.members[(behind + other) % 3].kill();
+    }
+    cluster.members[behind].start();
+
+    let consistency = Some(Consistency { kind: Some(consistency::Kind::Sequential(Sequential::default())) });
+    let stale = ReadRequest { consistency, ..newest };
+    let mut log = LogClient::new(synod_client::wire::channel(&cluster.members[behind].socket).unwrap());
+    crate::common::until("the member serves what it has", || async { log.clone().read(stale.clone()).await })
+        .await;
+    let mut rest = tonic::Request::new(ReadRequest { position, ..stale });
+    rest.set_timeout(std::time::Duration::from_secs(1));
+    log.read(rest).await.unwrap_err();
 }

@@ -72,6 +72,17 @@ fn parse_body(request: &ApiRequest, body: Bytes) -> Result<AppendRequest, Proble
         let message = "the body is the entry, and it is empty: append an empty entry as JSON";
         return Err(Problem::new(Reason::Invalid.of(Resource::Entry), message));
     }
+    // This is the default of `curl -d`. As one entry, a request would lose its conditions.
+    let is_form =
+        request.headers.get("content-type").is_some_and(|kind| kind == "application/x-www-form-urlencoded");
+    if is_form
+        && body.trim_ascii_start().starts_with(b"{")
+        && request.message::<AppendRequest>(Some(&body)).is_ok_and(|append| !append.entries.is_empty())
+    {
+        return Err(Problem::invalid(
+            "the body looks like a request: send it as application/json, or as application/octet-stream to append it as one entry",
+        ));
+    }
     let mut entry = NewEntry { headers, ..body.into() };
     if let Some(fields) = fields {
         let mut parser = Parser::new(Shape::of::<NewEntry>());

@@ -3,6 +3,7 @@
 use super::problem::Problem;
 use super::{ApiRequest, ApiResult, Service};
 use crate::log_id;
+use crate::position::Position;
 use crate::service::ResponseStream;
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, header};
@@ -24,10 +25,17 @@ pub(super) async fn subscribe(service: &Service, request: ApiRequest) -> ApiResu
     let mut subscription: SubscribeRequest = request.message(None)?;
     if let Some((index, position)) = last_event_id(&request)? {
         subscription.start = index.map(|index| Start::From(index + 1));
-        position.clone_into(&mut subscription.position);
+        let after_entry = index.and_then(|index| Position::within_message(position, synod_log::Index(index)));
+        subscription.position = after_entry.unwrap_or_else(|| position.to_owned());
     }
     if subscription.position.is_empty() {
-        subscription.start.get_or_insert(Start::FirstRetained(FirstRetained {}));
+        // The rest of a stream must not pass for all of it.
+        let start = if subscription.stream.is_some() {
+            Start::From(1)
+        } else {
+            Start::FirstRetained(FirstRetained {})
+        };
+        subscription.start.get_or_insert(start);
     }
     let is_filtered = subscription.query.is_some() || subscription.stream.is_some();
     let messages = service.subscribe(&request.context, subscription).await?;

@@ -76,7 +76,7 @@ async fn other_categories_are_neither_shown_nor_changed() {
         [None, Some("salary:1".to_owned())].map(|stream| ReadRequest { stream, ..Default::default() });
     let batch = ReadBatchRequest { reads: reads.into(), consistency: None };
     let mut pages = shop.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages;
-    assert_eq!(pages.pop(), Some(ReadResponse::default()));
+    assert_eq!(pages.pop(), Some(ReadResponse { more: true, ..Default::default() }));
     pages.into_iter().for_each(|page| assert_only_orders(page.entries));
     let list = |category: &str| ListStreamsRequest {
         category: category.to_owned(),
@@ -130,7 +130,7 @@ async fn cached_streams_show_no_other_category() {
     let batch = ReadBatchRequest { reads: reads.into(), consistency: None };
     other.call::<ReadBatchResponse>("Log/ReadBatch", batch.clone()).await.unwrap();
     let mut pages = shop.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages;
-    assert_eq!(pages.pop(), Some(ReadResponse::default()));
+    assert_eq!(pages.pop(), Some(ReadResponse { more: true, ..Default::default() }));
     assert_only_orders(pages.into_iter().flat_map(|page| page.entries));
     assert_eq!(secured.cluster.members[0].metric("synod_stream_cache_hits_total"), 1);
 }

@@ -142,7 +142,8 @@ impl Builder<'_> {
             }
             ("index", _) if message.name() == "SeekConsumerRequest" => true,
             ("skip_if_unfinished_in" | "dead_letter_type", _) => self.variant == 5,
-            ("stream" | "version" | "position", _) if message.name() == "Condition" => self.variant == 6,
+            ("position", _) if message.name() == "Condition" => false,
+            ("stream" | "version", _) if message.name() == "Condition" => self.variant == 6,
             ("fail_if" | "after", _) if message.name() == "Condition" => self.variant != 6,
             ("stream" | "query", _) if matches!(message.name(), "ReadRequest" | "SubscribeRequest") => {
                 (field.name() == "stream") == (self.variant % 2 == 1)

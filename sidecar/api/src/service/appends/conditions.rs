@@ -1,6 +1,6 @@
 //! The two forms of a condition, which the core knows as one: a query and an index.
 
-use crate::position::Position;
+use crate::position::{Position, QueryHash};
 use synod_log::limits;
 use synod_log::value::Append;
 use synod_member::failure::{self, Result};
@@ -19,10 +19,17 @@ pub(super) fn resolve(shared: &Shared, conditions: &mut [Condition]) -> Result<u
             return Err(failure::invalid("a condition needs either `stream`, or a query in `fail_if`"));
         }
         if condition.fail_if.is_none() {
+            if condition.version.is_none() && !condition.position.is_empty() {
+                return Err(failure::invalid(
+                    "a condition on a `stream` needs its `version`: the index of its last entry",
+                ));
+            }
             condition.fail_if = Some(Query::of_stream(std::mem::take(&mut condition.stream)));
             condition.version.get_or_insert(0);
         }
-        let position = Position::parse(shared, &condition.position)?;
+        let position = Position::parse(shared, &condition.position, || {
+            condition.fail_if.as_ref().map(QueryHash::of).unwrap_or_default()
+        })?;
         if condition.after != 0 && (condition.version.is_some() || position.is_some()) {
             return Err(failure::invalid(
                 "`after` goes only with `fail_if`, in place of `position`: for a stream, set `version`",
@@ -31,6 +38,10 @@ pub(super) fn resolve(shared: &Shared, conditions: &mut [Condition]) -> Result<u
         let Some(position) = position else { continue };
         if condition.version.is_none() {
             condition.after = position.through().0;
+        } else if position.state_token == 0 {
+            return Err(failure::invalid(
+                "this `position` is not of a `cacheable` read: load the stream again, and send only its `version`",
+            ));
         } else if is_alone {
             state_token = position.state_token;
         } else {

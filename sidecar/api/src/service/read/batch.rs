@@ -150,7 +150,7 @@ impl Batch {
                 match cache.load(remote, stream, page_size(*limit)) {
                     Lookup::Hit(page) => {
                         hit_bytes += page.memory_size();
-                        pages[number] = page.into_response(log);
+                        pages[number] = page.into_response(log, stream);
                     }
                     Lookup::Reserved => is_reserved[number] = true,
                     Lookup::Miss => {}

@@ -1,7 +1,7 @@
 //! Loads of single streams through the stream cache (docs: decisions/0234).
 
 use super::pages::ITEM_OVERHEAD;
-use crate::position::Position;
+use crate::position::{Position, QueryHash};
 use crate::service::scope::Remote;
 use bytes::Bytes;
 use parking_lot::MutexGuard;
@@ -39,12 +39,15 @@ impl CachedPage {
     }
 
     /// The response, with a [placeholder](codec::encoded_page) for its entries.
-    pub(super) fn into_response(self, log: ClusterId) -> ReadResponse {
+    pub(super) fn into_response(self, log: ClusterId, stream: &str) -> ReadResponse {
         let CachedPage { encoded, last, state_token } = self;
         ReadResponse {
             entries: vec![codec::encoded_page(encoded)],
             more: false,
-            position: Position::new(last, last).with_state_token(state_token).to_text(log),
+            position: Position::new(last, last)
+                .with_query(QueryHash::of_stream(stream))
+                .with_state_token(state_token)
+                .to_text(log),
             cacheable: state_token != 0,
             next: last.next().0,
             first_index: 1,

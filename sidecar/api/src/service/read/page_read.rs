@@ -27,6 +27,8 @@ pub(crate) struct PageRead {
     direction: Direction,
     is_state: bool,
     log: ClusterId,
+    /// Whether it begins at the first retained entry, wherever that is.
+    starts_at_first: bool,
     /// The position in the request.
     position: Option<Position>,
     /// What the client has already.
@@ -88,7 +90,7 @@ impl PageRead {
             mode => mode,
         };
         let selection = Selection::requested(remote, query, Mode::new(mode, retained_only)?)?;
-        let position = Position::parse(shared, &position)?;
+        let position = Position::parse(shared, &position, || selection.query_hash)?;
         // Whoever reads a state from an index on has the earlier part, and must learn if that is out of date.
         let current = Index(if reverse { 0 } else { from.saturating_sub(1) });
         let copy = match position {
@@ -96,16 +98,19 @@ impl PageRead {
             None if mode == ReadMode::State && current > Index(0) => Some(ReaderCopy::Snapshot(current)),
             None => None,
         };
+        let is_browsing = !has_state && matches!(mode, ReadMode::Unspecified | ReadMode::Events);
+        let starts_at_first = is_browsing && from == 0 && position.is_none() && !reverse;
         let from = match (from, position) {
-            (0, Some(position)) => position.start(reverse)?,
+            (_, Some(position)) => position.start(from, reverse)?,
             (0, None) if !reverse => Index(1),
-            (from, _) => Index(from),
+            (_, None) => Index(from),
         };
         Ok(PageRead {
             selection,
             from,
             position,
             copy,
+            starts_at_first,
             log: log_id::current(shared)?,
             bounds: PageSize {
                 entries: clamp(limit, PAGE.entries, MAX_PAGE.entries),
@@ -135,11 +140,15 @@ impl PageRead {
             let permit = acquire_permit().await;
             let mut cache = CacheReader::new(handle);
             match cache.load(remote, tag, self.bounds) {
-                Lookup::Hit(page) => return Ok((page.into_response(self.log), permit)),
+                Lookup::Hit(page) => return Ok((page.into_response(self.log, tag), permit)),
                 Lookup::Reserved => self.fills_cache = true,
                 Lookup::Miss => {}
             }
             read_point = read_point.max(cache.finish().1);
+        }
+        if let Some(seen) = self.position.map(|position| position.seen()).filter(|seen| *seen > read_point) {
+            // The earlier pages came from a member that is ahead of this one.
+            read_point = handle.applied(seen, self.deadline).await?;
         }
         match self.copy {
             None => {}
@@ -156,7 +165,15 @@ impl PageRead {
                 self.selection.feed = Some(position.feed(&handle.applied_history().read().history));
             }
         }
-        with_view(handle, self.deadline, |view| self.attempt(view, read_point)).await?.map_err(out_of_date)
+        loop {
+            let result = with_view(handle, self.deadline, |view| self.attempt(view, read_point)).await;
+            match result {
+                Err(ReadError::Compacted { first }) if self.starts_at_first && first > self.from => {
+                    self.from = first
+                }
+                result => return result?.map_err(out_of_date),
+            }
+        }
     }
 
     async fn attempt(&self, view: ReadView, read_point: Index) -> Result<Result<Response, Reset>, ReadError> {

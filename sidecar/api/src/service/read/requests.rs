@@ -123,7 +123,7 @@ impl Service {
         let _permit = self.read_permit(context)?;
         let (handle, last) =
             consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
-        let position = Position::of_feed(last, new_feed(&ReadView::new(&handle), last))
+        let position = Position::of_tail(last, new_feed(&ReadView::new(&handle), last))
             .to_text(log_id::current(&self.shared)?);
         Ok(TailResponse { last_index: last.0, first_index: handle.first_index().0, position })
     }

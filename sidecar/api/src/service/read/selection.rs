@@ -2,7 +2,7 @@
 
 use super::pages::{PAGE, PagePermit, acquire_permit};
 use crate::convert;
-use crate::position::Position;
+use crate::position::{Position, QueryHash};
 use crate::service::scope::Remote;
 use std::sync::{Arc, OnceLock};
 use synod_files::index::Direction;
@@ -45,6 +45,8 @@ impl Mode {
 /// What one reader asks for, within its grant.
 pub(crate) struct Selection {
     pub(super) query: Query,
+    /// Of the query as it was requested, before a grant narrowed it.
+    pub(super) query_hash: QueryHash,
     terms: OnceLock<TermQuery>,
     footprint: OnceLock<Footprint>,
     mode: Mode,
@@ -68,6 +70,7 @@ impl Selection {
             mode,
             has_notices: false,
             feed: None,
+            query_hash: QueryHash::default(),
             grant,
         }
     }
@@ -78,13 +81,14 @@ impl Selection {
 
     /// Validates and authorizes a request.
     pub(crate) fn requested(remote: Option<&Remote>, mut query: v1::Query, mode: Mode) -> Result<Selection> {
+        let query_hash = QueryHash::of(&query);
         if let Some(remote) = remote {
             if mode == Mode::Raw {
                 remote.principal.require("raw read", Some(Permission::Raw))?;
             }
             remote.scope_query("read", &mut query)?;
         }
-        Ok(Selection::new(remote, convert::query(Some(query))?, mode))
+        Ok(Selection { query_hash, ..Selection::new(remote, convert::query(Some(query))?, mode) })
     }
 
     /// The query's hashes, with those of its tombstones. A subscription may begin before the log has its hash function; until
@@ -198,13 +202,14 @@ impl Selection {
         cursor: Option<Index>,
         last: Index,
     ) -> Position {
-        match (state, cursor) {
+        let position = match (state, cursor) {
             (Some(filter), Some(cursor)) => {
                 Position::of_page(through, filter.resume_token(&self.query, cursor, last))
             }
             (Some(_), None) => Position::new(through, last),
             (None, _) => Position::of_feed(through, self.feed.unwrap_or_else(|| new_feed(view, last))),
-        }
+        };
+        position.with_query(self.query_hash)
     }
 
     /// Returns the first page of a scan, and the permit for its memory. Backwards, it ends at [`Selection::first_in`].

@@ -96,7 +96,7 @@ impl Subscription {
         ensure_active(&shared)?;
         failure::ensure_not_moved(&shared)?;
         let (handle, log) = (shared.handle(), log_id::current(&shared)?);
-        let position = resolve_position(&shared, &mut request)?;
+        let position = resolve_position(&shared, &selection, &mut request)?;
         // These refer to the log's present state, which a lagging member does not know.
         let needs_linearizable_read = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
             || matches!(request.end, Some(End::Tail(_)));
@@ -206,6 +206,7 @@ impl Subscription {
             entries,
             through: self.reported.0,
             position: Position::of_feed(self.reported, self.selection.feed.unwrap_or_default())
+                .with_query(self.selection.query_hash)
                 .with_start_time(self.not_before)
                 .to_text(self.log),
             event,
@@ -295,15 +296,22 @@ impl Subscription {
 }
 
 /// What the subscriber has got before, if anything. With a position, the request's start becomes an index.
-fn resolve_position(shared: &Shared, request: &mut SubscribeRequest) -> Result<Option<Position>> {
-    let position = Position::parse(shared, &request.position)?;
+fn resolve_position(
+    shared: &Shared,
+    selection: &Selection,
+    request: &mut SubscribeRequest,
+) -> Result<Option<Position>> {
+    let position = Position::parse(shared, &request.position, || selection.query_hash)?;
     match (position, &request.start) {
         // Whoever continues at an index has the earlier entries, and must learn if later ones are gone.
         (None, Some(Start::From(from @ 2..))) => {
             return Ok(Some(Position::new(Index(from - 1), Index(from - 1))));
         }
-        (None, _) | (Some(_), Some(Start::From(_))) => {}
-        (Some(position), _) => request.start = Some(Start::From(position.start(false)?.0)),
+        (None, _) => {}
+        (Some(position), Some(Start::From(from))) => {
+            request.start = Some(Start::From(position.start(*from, false)?.0))
+        }
+        (Some(position), _) => request.start = Some(Start::From(position.start(0, false)?.0)),
     }
     Ok(position)
 }
@@ -323,7 +331,7 @@ async fn find_start(
     selection.feed = Some(requested.unwrap_or_else(|| new_feed(&view, last)));
     Ok(match &request.start {
         Some(Start::From(0)) | None => {
-            let message = "indexes begin at 1: subscribe from 1, or from the first entry that is retained";
+            let message = "a subscription needs a `position` or a start, and indexes begin at 1: set `from` to 1, or `now`";
             return Err(failure::rejected(Reason::Invalid.of(Resource::Index), message).into());
         }
         Some(Start::From(index)) => Index(*index),
