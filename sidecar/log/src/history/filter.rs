@@ -68,12 +68,16 @@ impl<'a> Filter<'a> {
         storage: &S,
     ) -> Result<Filter<'a>, S::Error> {
         let Liveness { rules, now, .. } = &task.liveness;
+        let streams = Streams::load(storage, manifest, task)?;
+        // A purge may take the tag that kept an entry forever. Its other stream may have ended long ago, so the file must be examined
+        // again even if no further entry is sealed.
+        let may_miss_ends = streams.has_skipped_input && task.purge > task.range.after;
         Ok(Filter {
             task,
             tombstones,
             hasher,
-            streams: Streams::load(storage, manifest, task)?,
-            sealed_through: manifest.sealed_through,
+            streams,
+            sealed_through: if may_miss_ends { task.range.after } else { manifest.sealed_through },
             outcome: Outcome::default(),
             expiry: Expiry { rules_version: Some(rules.version), examined_at: *now, ..Expiry::default() },
             last_expiry: Duration::ZERO,

@@ -130,6 +130,8 @@ pub(crate) struct Streams {
     by_name: BTreeMap<NameDigest, Stream>,
     /// How many entries may have become obsolete since the inputs were last read.
     pub(crate) newly_obsolete: u64,
+    /// Whether the streams of an input were not looked up, because none of its entries depended on them.
+    pub(crate) has_skipped_input: bool,
 }
 
 impl Streams {
@@ -149,6 +151,7 @@ impl Streams {
                 && input.expiry.due_at.is_none()
                 && !input.expiry.is_examined_periodically()
             {
+                streams.has_skipped_input = true;
                 continue;
             }
             for prefix in prefixes(&task.hidden.floors, task.range) {
