@@ -97,13 +97,15 @@ fn finish_task(log: &mut Log) {
             task: task.id,
             member,
             outcome: Some(outcome.clone()),
-            peers: Vec::new(),
+            peers: state.configurations().latest().members.keys().copied().collect(),
             is_overdue: true,
         };
         operations.push(HistoryOperation::Progress(member, progress).into());
         operations.push(HistoryOperation::Report(report.into()).into());
     }
     log.batch(operations);
+    // The trim after a failed seal would remove the entries, and no erasure would meet a file.
+    assert_eq!(log.last().history().failed, None);
 }
 
 pub(super) fn run_task(log: &mut Log, work: Work) {

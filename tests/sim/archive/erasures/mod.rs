@@ -89,7 +89,7 @@ fn erasure_of_a_purged_stream_is_repeated() {
     append(&mut log, Entry::tombstone("user:1", SystemEntryKind::Delete).unwrap());
     files::purge(&mut log, &|log| site.upload(log));
     register(&mut log, &["user:2"], "other");
-    assert!(served(&log).contains("secret"), "{:?}", log.last().history().manifest);
+    assert!(served(&log).contains("secret"));
     let target = Target::Index(log.last().last_index());
     erase(&mut log, "user:1");
     site.upload(&log);
