@@ -381,7 +381,8 @@ async fn the_last_entries_of_a_trimmed_log_are_printed() {
     let index = |line: &str| line.split_once('\t').unwrap().0.parse::<u64>().unwrap();
     let (begins, ends) = (index(last.lines().next().unwrap()), index(last.lines().last().unwrap()));
     assert!(begins >= first && ends % 1_000 == 0, "{first} {begins} {ends}");
-    for command in [&["read", "--from", "1", "-o", "json"][..], &["read", "-o", "json"]] {
+    assert_eq!(index(run_at_socket(socket, &["read"]).lines().last().unwrap()), ends);
+    for command in [&["read", "--from", "1", "-o", "json"][..], &["read", "--stream", "a:1", "-o", "json"]] {
         let (code, error) = exit_code_and_error(start(socket, command));
         assert_eq!((code, &error["reason"]), (Some(1), &"COMPACTED".into()), "{error}");
         assert!(error["first_index"].as_u64().unwrap() >= first, "{error}");

@@ -155,8 +155,11 @@ pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
     let entries = match (options.since, options.last) {
         (Some(since), _) => options.subscribe(&client, Start::Time(since), end)?,
         (None, Some(count)) => options.last_entries(&client, count, end).await?,
-        // Not the first retained entry: part of a stream must not pass for its whole history.
-        (None, None) => options.entries_from(&client, options.from.unwrap_or(1), end)?,
+        (None, None) => {
+            // Part of a stream must not pass for its whole history, but the log begins wherever retention has left it.
+            let is_whole_log = options.filter.query().is_none() && options.view.mode == Mode::Events;
+            options.entries_from(&client, options.from.or((!is_whole_log).then_some(1)), end)?
+        }
     };
     print(entries, options.print.format()).await
 }
@@ -196,16 +199,17 @@ impl ReadOptions {
             .boxed())
     }
 
-    fn entries_from(&self, client: &Client, from: u64, end: u64) -> anyhow::Result<Entries> {
+    fn entries_from(&self, client: &Client, start: Option<u64>, end: u64) -> anyhow::Result<Entries> {
         if self.follow {
-            return self.subscribe(client, Start::Index(from), end);
+            return self.subscribe(client, start.map_or(Start::First, Start::Index), end);
         }
+        let from = start.unwrap_or(1);
         if from > end {
             return Ok(futures::stream::empty().boxed());
         }
         let options =
             ClientReadOptions { limit: Some(end + 1 - from), ..self.view.read_options(self.filter.query()) };
-        Ok(client.read(from, options).try_take_while(move |entry| ready(Ok(entry.index <= end))).boxed())
+        Ok(client.read(start, options).try_take_while(move |entry| ready(Ok(entry.index <= end))).boxed())
     }
 
     async fn last_entries(&self, client: &Client, count: u64, end: u64) -> anyhow::Result<Entries> {
@@ -216,7 +220,7 @@ impl ReadOptions {
         let options = self.view.read_options(self.filter.query());
         let mut from = start_of_last_matches(client, &options, count, end).await?;
         loop {
-            let mut entries = self.entries_from(client, from, end)?.peekable();
+            let mut entries = self.entries_from(client, Some(from), end)?.peekable();
             match Pin::new(&mut entries).peek().await {
                 // The log was trimmed since the start was found.
                 Some(Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. }))
