@@ -55,7 +55,7 @@ const (
 	Reason_REASON_SEQUENCE_GAP Reason = 8
 	// This member belongs to no cluster, or is no longer active in it; `state` says which. Use another member.
 	Reason_REASON_NOT_ACTIVE Reason = 14
-	// Entries before `first_index` were removed: read from there, or set `retained_only`. A retention rule keeps a category or a type. If there is a `checkpoint`, start with the state at it. Without `first_index`, what you have read is out of date: discard it, and read from the beginning.
+	// Entries before `first_index` were removed: read from there, or set `retained_only`. A retention rule keeps a category or a type. If there is a `checkpoint`, start with the state at it. Without `first_index`, never skip ahead: if you continued an earlier read, discard its entries and begin again; otherwise the error is final.
 	Reason_REASON_COMPACTED Reason = 15
 	// The log ends at `tail`: use an index up to that one. Of an append with a key, an earlier attempt with an unknown outcome may still be appended.
 	Reason_REASON_BEYOND_TAIL Reason = 16

@@ -809,7 +809,8 @@ type Condition struct {
 	Version *uint64 `protobuf:"varint,6,opt,name=version,proto3,oneof" json:"version,omitempty"`
 	// Instead of `stream`: the entries that conflict. Without items, every later entry conflicts.
 	FailIf *Query `protobuf:"bytes,1,opt,name=fail_if,json=failIf,proto3" json:"fail_if,omitempty"`
-	// `position` of the read on which the caller has decided. With the version of a stream, it is optional, and only for a
+	// `position` of the read of the same entries on which the caller has decided.
+	// With the version of a stream, it is optional, and only for a
 	// `cacheable` read and the append's only condition. The append then also fails if an erasure, a loss or retention may have
 	// changed the stream's entries and left its version.
 	Position string `protobuf:"bytes,7,opt,name=position,proto3" json:"position,omitempty"`
@@ -1886,9 +1887,9 @@ type ReadRequest struct {
 	// Continue where an earlier read or subscription of the same entries has ended: its `position`. If what the caller has got so
 	// far is out of date, the request fails with COMPACTED: discard that, and read without a position.
 	Position string `protobuf:"bytes,15,opt,name=position,proto3" json:"position,omitempty"`
-	// Begin at this index; 0 for `position`, or without one for the beginning of the log, or with `reverse` for its end. A forward
-	// read of the STATE takes the caller to have the earlier entries, and fails with COMPACTED if those are out of date. To skip
-	// them instead, also send the `position` of Tail.
+	// Begin at this index, unless `position` is further. If 0, a stream or query is read from its beginning, the whole log from its
+	// first retained entry, and with `reverse` from the end. A forward read of the STATE takes the caller to have the earlier
+	// entries, and fails with COMPACTED if those may be out of date. To skip them instead, also send the `position` of Tail.
 	From uint64 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
 	// Return the newest entries first.
 	Reverse bool `protobuf:"varint,5,opt,name=reverse,proto3" json:"reverse,omitempty"`
@@ -2120,7 +2121,7 @@ type ReadResponse struct {
 	// Whether the caller may keep the entries of this and the earlier pages, and later append without reading again: see
 	// `position` in Condition. Only for a forward read of one stream's STATE, if no entry can expire before the stream ends.
 	Cacheable bool `protobuf:"varint,11,opt,name=cacheable,proto3" json:"cacheable,omitempty"`
-	// The index at which the next page begins. With `reverse`, 0 if this was the last page.
+	// The index at which the next page begins. With `reverse`, 0 if this was the last page. Continue by `position`.
 	Next uint64 `protobuf:"varint,2,opt,name=next,proto3" json:"next,omitempty"`
 	// The lowest start at which this read does not fail with COMPACTED.
 	FirstIndex uint64 `protobuf:"varint,3,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
@@ -2231,8 +2232,8 @@ type SubscribeRequest struct {
 	//	*SubscribeRequest_Consumer
 	//	*SubscribeRequest_Time
 	Start isSubscribeRequest_Start `protobuf_oneof:"start"`
-	// Continue where an earlier read or subscription of the same entries has ended: its `position`. It replaces the start, except
-	// that `from` still chooses the index, as for a caller that has processed only part of a message.
+	// Continue where an earlier read or subscription of the same entries has ended: its `position`. It replaces the start, unless
+	// `from` is further.
 	Position string `protobuf:"bytes,16,opt,name=position,proto3" json:"position,omitempty"`
 	// Send only the entries of this stream. It must not be empty.
 	Stream *string `protobuf:"bytes,17,opt,name=stream,proto3,oneof" json:"stream,omitempty"`

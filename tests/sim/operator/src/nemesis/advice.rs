@@ -24,7 +24,7 @@ fn run(world: &mut World, invariants: &mut Invariants, command: &str) -> Option<
         ["kubectl", "delete", "pvc", pvc] if is_lost(world, pvc) => {
             world.server.delete(&format!("{PVCS}/{pvc}"), &Value::Null).ok()?;
         }
-        ["kubectl", "synod", "replace", "demo", pod] if is_lost(world, &format!("data-{pod}")) => {
+        ["kubectl", "synod", "admin", "replace", "demo", pod] if is_lost(world, &format!("data-{pod}")) => {
             let members = world.server.get(CLUSTER)?["status"]["members"].as_array()?;
             let member =
                 members.iter().find(|member| member["pod"] == pod)?["memberId"].as_str()?.parse().ok()?;
