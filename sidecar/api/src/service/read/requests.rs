@@ -99,12 +99,18 @@ impl Service {
             context.check_consumer(name)?;
         }
         let permit = self.subscriber_permit(context)?;
+        // The error of a consumer has its own advice.
+        let is_consumer = matches!(request.start, Some(Start::Consumer(_)));
         let requires_leader = request.require_leader;
         let (handle, name) = (self.shared.handle(), context.default_checkpoint_name());
         let subscription =
             Subscription::begin(self.shared.clone(), request, selection, format, permit, context.deadline)
                 .await
-                .map_err(|failure| add_checkpoint_hint(failure, &handle, &name))?;
+                .map_err(
+                    |failure| {
+                        if is_consumer { failure } else { add_checkpoint_hint(failure, &handle, &name) }
+                    },
+                )?;
         let state = (Box::new(subscription), context.trace.clone());
         let messages = futures::stream::try_unfold(state, |(mut subscription, trace)| async move {
             let message = subscription.message().await?;
