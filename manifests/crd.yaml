@@ -643,7 +643,7 @@ spec:
                       pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
                     categories:
-                      description: A job is in a stream of each of these categories, such as `order`. A change applies like one of `tags`.
+                      description: 'A job is in a stream of each of these categories, such as `order`. A change applies like one of `tags`. Edit: may need a confirmation.'
                       items:
                         maxLength: 253
                         minLength: 1
