@@ -216,7 +216,7 @@ impl Position {
             return Err(failure::invalid("`position` must be that of an earlier response, unchanged"));
         };
         log_id::check_id(shared, log)?;
-        // Whoever has read the whole log has seen the matches of any query.
+        // A reader of the whole log has seen the matches of any query.
         if position.query != 0 && QueryHash(position.query) != query() {
             return Err(failure::invalid(
                 "`position` is of a read of other entries: send it with the same stream or query",

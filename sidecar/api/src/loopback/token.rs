@@ -35,7 +35,7 @@ impl Token {
     }
 }
 
-/// The token in the file, unless another user may have planted it, or has been able to read it under another mode.
+/// The token in the file, unless another user may have created it, or has been able to read it under another mode.
 fn read_own(path: &Path, mode: u32) -> Option<String> {
     let file = fs::symlink_metadata(path).ok()?;
     if !file.is_file() || file.uid() != rustix::process::geteuid().as_raw() || file.mode() & 0o777 != mode {

@@ -1,4 +1,4 @@
-//! `admin`: the commands of whoever operates a log.
+//! `admin`: the administrator's commands.
 
 mod cluster;
 

@@ -91,7 +91,7 @@ impl PageRead {
         };
         let selection = Selection::requested(remote, query, Mode::new(mode, retained_only)?)?;
         let position = Position::parse(shared, &position, || selection.query_hash)?;
-        // Whoever reads a state from an index on has the earlier part, and must learn if that is out of date.
+        // A client that reads a state from an index on has the earlier part, and must learn if that is out of date.
         let current = Index(if reverse { 0 } else { from.saturating_sub(1) });
         let copy = match position {
             Some(position) => Some(position.copy(reverse, current)),

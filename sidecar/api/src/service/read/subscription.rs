@@ -303,7 +303,7 @@ fn resolve_position(
 ) -> Result<Option<Position>> {
     let position = Position::parse(shared, &request.position, || selection.query_hash)?;
     match (position, &request.start) {
-        // Whoever continues at an index has the earlier entries, and must learn if later ones are gone.
+        // A client that continues at an index has the earlier entries, and must learn if later ones are gone.
         (None, Some(Start::From(from @ 2..))) => {
             return Ok(Some(Position::new(Index(from - 1), Index(from - 1))));
         }
