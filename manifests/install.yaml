@@ -641,8 +641,12 @@ spec:
               queues:
                 description: Work queues. One that is removed from this list is kept with its jobs. A change needs no restart.
                 items:
-                  description: A work queue. Without `types`, `tags` and `categories`, every entry is a job.
+                  description: A work queue. It needs `types`, `tags` or `categories`, or else `allEntries`.
                   properties:
+                    allEntries:
+                      description: 'Every entry of the log is a job, also those that its workers append. Edit: may need a confirmation.'
+                      nullable: true
+                      type: boolean
                     backoff:
                       description: 'The delay after the first failed attempt, doubled after each further one; 1s by default. Edit: reversible.'
                       maxLength: 16
@@ -785,6 +789,9 @@ spec:
                   required:
                   - name
                   type: object
+                  x-kubernetes-validations:
+                  - message: a queue needs either a filter (types, tags or categories) or allEntries
+                    rule: (has(self.allEntries) && self.allEntries) != (has(self.types) && size(self.types) > 0 || has(self.tags) && size(self.tags) > 0 || has(self.categories) && size(self.categories) > 0)
                 maxItems: 256
                 type: array
                 x-kubernetes-list-map-keys:

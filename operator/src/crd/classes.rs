@@ -78,7 +78,7 @@ const CLASSES: &[(&str, &str, FieldClass)] = &[
     ("backup", "keep", Delayed),
     ("retention", "maxAge maxBytes maxEntries gracePeriod deduplicationWindow", Delayed),
     ("retention.rules", "types category keep keepLast maxAge maxIdle", Delayed),
-    ("queues", "name types tags categories runRedacted", Confirmed),
+    ("queues", "name types tags categories allEntries runRedacted", Confirmed),
     ("queues.start", "at queue", Confirmed),
     ("restoreFrom", "clusterId branch standby", Confirmed),
     ("restoreFrom.until", "index time", Confirmed),

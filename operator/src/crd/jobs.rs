@@ -7,9 +7,12 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A work queue. Without `types`, `tags` and `categories`, every entry is a job.
+/// A work queue. It needs `types`, `tags` or `categories`, or else `allEntries`.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(validation = Rule::new("(has(self.allEntries) && self.allEntries) != (has(self.types) && size(self.types) > 0 \
+    || has(self.tags) && size(self.tags) > 0 || has(self.categories) && size(self.categories) > 0)")
+    .message("a queue needs either a filter (types, tags or categories) or allEntries"))]
 pub struct Queue {
     /// Its name. Remote clients of a grant can use the names that begin with `GRANT/`.
     #[schemars(length(min = 1, max = 253))]
@@ -33,6 +36,9 @@ pub struct Queue {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 64), inner(length(min = 1, max = 253)))]
     pub categories: Vec<String>,
+    /// Every entry of the log is a job, also those that its workers append.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub all_entries: Option<bool>,
 
     /// Jobs with the same tag of this prefix, such as `customer:`, are a group, and groups take turns. It cannot be changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -136,9 +136,11 @@ fn grant_that_returns_with_a_lower_retention_hold_keeps_the_former_one() {
 
 #[test]
 fn end_of_run_redacted_needs_a_confirmation() {
-    let mut s = formed(json!({ "replicas": 1, "queues": [{ "name": "mail", "runRedacted": true }] }));
+    let mut s = formed(
+        json!({ "replicas": 1, "queues": [{ "name": "mail", "allEntries": true, "runRedacted": true }] }),
+    );
     let former = s.jobs().queues["mail"].config.clone();
-    s.apply(json!({ "queues": [{ "name": "mail" }] }));
+    s.apply(json!({ "queues": [{ "name": "mail", "allEntries": true }] }));
     assert_eq!(s.jobs().queues["mail"].config, former);
     confirm(&mut s);
     assert_ne!(s.jobs().queues["mail"].config, former);

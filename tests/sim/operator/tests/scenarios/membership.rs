@@ -43,7 +43,7 @@ fn removed_queue_is_kept_and_removed_schedule_is_deleted() {
     let mut s = formed(json!({}));
     let schedules = json!([{ "name": "nightly", "cron": "@daily", "entry": { "type": "mail" } }]);
     s.apply(
-        json!({ "paused": true, "queues": [{ "name": "mail", "maxLeased": 3 }], "schedules": schedules }),
+        json!({ "paused": true, "queues": [{ "name": "mail", "allEntries": true, "maxLeased": 3 }], "schedules": schedules }),
     );
     assert_eq!((s.jobs().queues.len(), s.condition("JobsReady")), (0, ("False", "JobsPending")));
     s.apply(json!({ "paused": false }));
