@@ -91,6 +91,7 @@ async fn only_the_readers_of_a_damaged_record_wait_and_the_status_names_it() {
                 max: 1,
                 wait: None,
                 worker: String::new(),
+                ..Default::default()
             })
             .await
             .unwrap();

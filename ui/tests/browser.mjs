@@ -28,7 +28,8 @@ async function addWorkers(dev, { consumer = "billing", queue = "fulfilment", err
   await dev.call("PUT", "/v1/consumers/search-index?index=400&expiry_ms=3600000");
   await dev.call("PUT", `${path}?types=order-placed&config.lease_ms=600000`);
   await dev.call("PUT", `${path.replace("queues", "schedules")}?config.cron=0+0+1+1+*&config.time_zone=Europe/Berlin&config.entry.type=report`);
-  await dev.call("POST", `${path.replace("queues", "locks")}/acquire?holder=pod-1&ttl_ms=600000`);
+  const { lock } = await dev.call("POST", `${path.replace("queues", "locks")}/acquire?holder=pod-1`);
+  await dev.call("POST", `${path.replace("queues", "locks")}/renew?token=${lock.token}&ttl_ms=600000`);
   const { jobs } = await dev.call("POST", `${path}/claim?max=10`);
   const receipts = (from, to) => jobs.slice(from, to).map((job) => `receipts=${job.receipt}`).join("&");
   await dev.call("POST", `${path}/dead-letter?${receipts(0, 3)}&error=${encodeURIComponent(error)}`);

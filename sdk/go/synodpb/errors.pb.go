@@ -114,7 +114,7 @@ const (
 	// been deleted, or have expired.
 	Reason_REASON_NOT_FOUND Reason = 115
 	// The request contradicts the current state of the resource: look at that, and decide again. The `KEY` or sequence number
-	// was used for other entries, which are in the log; the `QUEUE` exists with another query or order; there is a newer
+	// was used for other entries, which are in the log; the `QUEUE` exists with another order, or needs a start; there is a newer
 	// `CHECKPOINT`, so this one is not needed; or an administrator's change does not fit, as the message explains.
 	Reason_REASON_CONFLICT Reason = 116
 	// The log, or the grant's share of it, has no room for another `QUEUE`, `CONSUMER`, `LOCK`, `SCHEDULE`, `CHECKPOINT` name

@@ -121,17 +121,17 @@ type AcquireLockRequest struct {
 	// The lock's name: 1 to 253 bytes.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// An id that is unique to this acquisition, such as a UUID: at most 64 bytes. A retry with the same id keeps its token or
-	// its position among the waiters, with its first value and TTL. If empty, the member chooses one, and a retry after a
+	// its position among the waiters, with its first value. If empty, the member chooses one, and a retry after a
 	// lost response waits until the first attempt has expired.
 	Holder string `protobuf:"bytes,2,opt,name=holder,proto3" json:"holder,omitempty"`
 	// What others see while the caller holds the lock, such as its address: at most 1 KiB.
 	Value []byte `protobuf:"bytes,3,opt,name=value,proto3" json:"value,omitempty"`
-	// How long the lock is held without a renewal: 1 s to 24 h; if unset, 15 s.
+	// How long the lock is held without a renewal: 1 s to 15 s; if unset, 15 s. RenewLock grants a longer TTL.
 	Ttl *durationpb.Duration `protobuf:"bytes,4,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// How long to wait, up to 5 minutes and within the request's deadline. If unset, it does not wait.
 	Wait *durationpb.Duration `protobuf:"bytes,5,opt,name=wait,proto3" json:"wait,omitempty"`
-	// Remain a waiter after `wait`, for up to one TTL, because the caller will repeat the request at once. It needs `holder`.
-	// A caller that gives up instead sends ReleaseLock with that id.
+	// Remain a waiter after `wait`, until the request's deadline and for at most one TTL, because the caller will repeat the
+	// request at once. It needs `holder`.
 	KeepWaiting   bool `protobuf:"varint,6,opt,name=keep_waiting,json=keepWaiting,proto3" json:"keep_waiting,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -214,10 +214,12 @@ type AcquireLockResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Whether the caller holds the lock.
 	Acquired bool `protobuf:"varint,1,opt,name=acquired,proto3" json:"acquired,omitempty"`
-	// The lock, whoever holds it.
+	// The caller's lock; unset unless it is acquired.
 	Lock *Lock `protobuf:"bytes,2,opt,name=lock,proto3" json:"lock,omitempty"`
 	// The TTL began no earlier than this long after the start of the request. Part of it may have passed during the wait.
-	Waited        *durationpb.Duration `protobuf:"bytes,3,opt,name=waited,proto3" json:"waited,omitempty"`
+	Waited *durationpb.Duration `protobuf:"bytes,3,opt,name=waited,proto3" json:"waited,omitempty"`
+	// The lock of the other holder; unset if it is acquired.
+	HeldBy        *Lock `protobuf:"bytes,4,opt,name=held_by,json=heldBy,proto3" json:"held_by,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -273,13 +275,22 @@ func (x *AcquireLockResponse) GetWaited() *durationpb.Duration {
 	return nil
 }
 
+func (x *AcquireLockResponse) GetHeldBy() *Lock {
+	if x != nil {
+		return x.HeldBy
+	}
+	return nil
+}
+
 // Renews a lock.
 type RenewLockRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The caller's token.
-	Token         uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
+	// Raises the TTL to this, for later renewals too: up to 24 h. A TTL never falls.
+	Ttl           *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -326,6 +337,13 @@ func (x *RenewLockRequest) GetToken() uint64 {
 		return x.Token
 	}
 	return 0
+}
+
+func (x *RenewLockRequest) GetTtl() *durationpb.Duration {
+	if x != nil {
+		return x.Ttl
+	}
+	return nil
 }
 
 // The lock is renewed.
@@ -979,14 +997,16 @@ const file_synod_v1_locks_proto_rawDesc = "" +
 	"\x05value\x18\x03 \x01(\fR\x05value\x12+\n" +
 	"\x03ttl\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12-\n" +
 	"\x04wait\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12!\n" +
-	"\fkeep_waiting\x18\x06 \x01(\bR\vkeepWaiting\"\x88\x01\n" +
+	"\fkeep_waiting\x18\x06 \x01(\bR\vkeepWaiting\"\xb1\x01\n" +
 	"\x13AcquireLockResponse\x12\x1a\n" +
 	"\bacquired\x18\x01 \x01(\bR\bacquired\x12\"\n" +
 	"\x04lock\x18\x02 \x01(\v2\x0e.synod.v1.LockR\x04lock\x121\n" +
-	"\x06waited\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06waited\"<\n" +
+	"\x06waited\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06waited\x12'\n" +
+	"\aheld_by\x18\x04 \x01(\v2\x0e.synod.v1.LockR\x06heldBy\"i\n" +
 	"\x10RenewLockRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
-	"\x05token\x18\x02 \x01(\x04R\x05token\"@\n" +
+	"\x05token\x18\x02 \x01(\x04R\x05token\x12+\n" +
+	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"@\n" +
 	"\x11RenewLockResponse\x12+\n" +
 	"\x03ttl\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"V\n" +
 	"\x12ReleaseLockRequest\x12\x12\n" +
@@ -1072,33 +1092,35 @@ var file_synod_v1_locks_proto_depIdxs = []int32{
 	16, // 2: synod.v1.AcquireLockRequest.wait:type_name -> google.protobuf.Duration
 	0,  // 3: synod.v1.AcquireLockResponse.lock:type_name -> synod.v1.Lock
 	16, // 4: synod.v1.AcquireLockResponse.waited:type_name -> google.protobuf.Duration
-	16, // 5: synod.v1.RenewLockResponse.ttl:type_name -> google.protobuf.Duration
-	17, // 6: synod.v1.GetLockRequest.consistency:type_name -> synod.v1.Consistency
-	0,  // 7: synod.v1.GetLockResponse.lock:type_name -> synod.v1.Lock
-	17, // 8: synod.v1.ListLocksRequest.consistency:type_name -> synod.v1.Consistency
-	0,  // 9: synod.v1.ListLocksResponse.locks:type_name -> synod.v1.Lock
-	0,  // 10: synod.v1.WatchLockResponse.lock:type_name -> synod.v1.Lock
-	0,  // 11: synod.v1.LockChange.lock:type_name -> synod.v1.Lock
-	14, // 12: synod.v1.WatchLocksResponse.changes:type_name -> synod.v1.LockChange
-	1,  // 13: synod.v1.Locks.AcquireLock:input_type -> synod.v1.AcquireLockRequest
-	3,  // 14: synod.v1.Locks.RenewLock:input_type -> synod.v1.RenewLockRequest
-	5,  // 15: synod.v1.Locks.ReleaseLock:input_type -> synod.v1.ReleaseLockRequest
-	7,  // 16: synod.v1.Locks.GetLock:input_type -> synod.v1.GetLockRequest
-	9,  // 17: synod.v1.Locks.ListLocks:input_type -> synod.v1.ListLocksRequest
-	11, // 18: synod.v1.Locks.WatchLock:input_type -> synod.v1.WatchLockRequest
-	13, // 19: synod.v1.Locks.WatchLocks:input_type -> synod.v1.WatchLocksRequest
-	2,  // 20: synod.v1.Locks.AcquireLock:output_type -> synod.v1.AcquireLockResponse
-	4,  // 21: synod.v1.Locks.RenewLock:output_type -> synod.v1.RenewLockResponse
-	6,  // 22: synod.v1.Locks.ReleaseLock:output_type -> synod.v1.ReleaseLockResponse
-	8,  // 23: synod.v1.Locks.GetLock:output_type -> synod.v1.GetLockResponse
-	10, // 24: synod.v1.Locks.ListLocks:output_type -> synod.v1.ListLocksResponse
-	12, // 25: synod.v1.Locks.WatchLock:output_type -> synod.v1.WatchLockResponse
-	15, // 26: synod.v1.Locks.WatchLocks:output_type -> synod.v1.WatchLocksResponse
-	20, // [20:27] is the sub-list for method output_type
-	13, // [13:20] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	0,  // 5: synod.v1.AcquireLockResponse.held_by:type_name -> synod.v1.Lock
+	16, // 6: synod.v1.RenewLockRequest.ttl:type_name -> google.protobuf.Duration
+	16, // 7: synod.v1.RenewLockResponse.ttl:type_name -> google.protobuf.Duration
+	17, // 8: synod.v1.GetLockRequest.consistency:type_name -> synod.v1.Consistency
+	0,  // 9: synod.v1.GetLockResponse.lock:type_name -> synod.v1.Lock
+	17, // 10: synod.v1.ListLocksRequest.consistency:type_name -> synod.v1.Consistency
+	0,  // 11: synod.v1.ListLocksResponse.locks:type_name -> synod.v1.Lock
+	0,  // 12: synod.v1.WatchLockResponse.lock:type_name -> synod.v1.Lock
+	0,  // 13: synod.v1.LockChange.lock:type_name -> synod.v1.Lock
+	14, // 14: synod.v1.WatchLocksResponse.changes:type_name -> synod.v1.LockChange
+	1,  // 15: synod.v1.Locks.AcquireLock:input_type -> synod.v1.AcquireLockRequest
+	3,  // 16: synod.v1.Locks.RenewLock:input_type -> synod.v1.RenewLockRequest
+	5,  // 17: synod.v1.Locks.ReleaseLock:input_type -> synod.v1.ReleaseLockRequest
+	7,  // 18: synod.v1.Locks.GetLock:input_type -> synod.v1.GetLockRequest
+	9,  // 19: synod.v1.Locks.ListLocks:input_type -> synod.v1.ListLocksRequest
+	11, // 20: synod.v1.Locks.WatchLock:input_type -> synod.v1.WatchLockRequest
+	13, // 21: synod.v1.Locks.WatchLocks:input_type -> synod.v1.WatchLocksRequest
+	2,  // 22: synod.v1.Locks.AcquireLock:output_type -> synod.v1.AcquireLockResponse
+	4,  // 23: synod.v1.Locks.RenewLock:output_type -> synod.v1.RenewLockResponse
+	6,  // 24: synod.v1.Locks.ReleaseLock:output_type -> synod.v1.ReleaseLockResponse
+	8,  // 25: synod.v1.Locks.GetLock:output_type -> synod.v1.GetLockResponse
+	10, // 26: synod.v1.Locks.ListLocks:output_type -> synod.v1.ListLocksResponse
+	12, // 27: synod.v1.Locks.WatchLock:output_type -> synod.v1.WatchLockResponse
+	15, // 28: synod.v1.Locks.WatchLocks:output_type -> synod.v1.WatchLocksResponse
+	22, // [22:29] is the sub-list for method output_type
+	15, // [15:22] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_locks_proto_init() }

@@ -42,10 +42,10 @@ const (
 // its work when that has passed. A paused process can overrun it all the same, so send the token with every write that
 // the lock protects.
 type LocksClient interface {
-	// Acquires a lock, or waits for it: first come, first served. A request that is cancelled stops waiting. A lock that
-	// stays taken is no error: check `acquired`.
+	// Acquires a lock, or waits for it: first come, first served. A lock that stays taken is no error: check `acquired`. A
+	// caller that gives up, or gets an error, sends ReleaseLock with its `holder`. Otherwise it may hold the lock for one TTL.
 	AcquireLock(ctx context.Context, in *AcquireLockRequest, opts ...grpc.CallOption) (*AcquireLockResponse, error)
-	// Restarts the TTL. Fails with LEASE_LOST/LOCK unless the token is the current one.
+	// Restarts the TTL, and may raise it. Fails with LEASE_LOST/LOCK unless the token is the current one.
 	RenewLock(ctx context.Context, in *RenewLockRequest, opts ...grpc.CallOption) (*RenewLockResponse, error)
 	// Passes a lock to its first waiter, or frees it. Succeeds if the caller no longer holds it.
 	ReleaseLock(ctx context.Context, in *ReleaseLockRequest, opts ...grpc.CallOption) (*ReleaseLockResponse, error)
@@ -168,10 +168,10 @@ type Locks_WatchLocksClient = grpc.ServerStreamingClient[WatchLocksResponse]
 // its work when that has passed. A paused process can overrun it all the same, so send the token with every write that
 // the lock protects.
 type LocksServer interface {
-	// Acquires a lock, or waits for it: first come, first served. A request that is cancelled stops waiting. A lock that
-	// stays taken is no error: check `acquired`.
+	// Acquires a lock, or waits for it: first come, first served. A lock that stays taken is no error: check `acquired`. A
+	// caller that gives up, or gets an error, sends ReleaseLock with its `holder`. Otherwise it may hold the lock for one TTL.
 	AcquireLock(context.Context, *AcquireLockRequest) (*AcquireLockResponse, error)
-	// Restarts the TTL. Fails with LEASE_LOST/LOCK unless the token is the current one.
+	// Restarts the TTL, and may raise it. Fails with LEASE_LOST/LOCK unless the token is the current one.
 	RenewLock(context.Context, *RenewLockRequest) (*RenewLockResponse, error)
 	// Passes a lock to its first waiter, or frees it. Succeeds if the caller no longer holds it.
 	ReleaseLock(context.Context, *ReleaseLockRequest) (*ReleaseLockResponse, error)

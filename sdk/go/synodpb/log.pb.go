@@ -417,6 +417,8 @@ type AppendRequest struct {
 	// Set if the entries are rows of this table. The request then fails with INVALID, and names the missing rule, if the default
 	// retention would remove the table's rows.
 	Table string `protobuf:"bytes,11,opt,name=table,proto3" json:"table,omitempty"`
+	// Append only if these queues exist, at most 64; otherwise the request fails with NOT_FOUND/QUEUE. A duplicate succeeds.
+	RequiredQueues []string `protobuf:"bytes,16,rep,name=required_queues,json=requiredQueues,proto3" json:"required_queues,omitempty"`
 	// How the log recognizes a retry of this request. If unset, a retry is appended again.
 	//
 	// Types that are valid to be assigned to Identity:
@@ -507,6 +509,13 @@ func (x *AppendRequest) GetTable() string {
 	return ""
 }
 
+func (x *AppendRequest) GetRequiredQueues() []string {
+	if x != nil {
+		return x.RequiredQueues
+	}
+	return nil
+}
+
 func (x *AppendRequest) GetIdentity() isAppendRequest_Identity {
 	if x != nil {
 		return x.Identity
@@ -556,6 +565,7 @@ type NewEntry struct {
 	// The application's data.
 	Payload []byte `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
 	// Headers by name: at most 32. A name has 1 to 64 visible ASCII characters and is case-sensitive; a value has at most 1 KiB.
+	// Only the log itself sets `schedule`, `tick` and `synod.dead-letter`.
 	Headers map[string]string `protobuf:"bytes,2,rep,name=headers,proto3" json:"headers,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	// What happened, such as "withdrawn": at most 255 bytes without control characters; empty for none.
 	Type string `protobuf:"bytes,3,opt,name=type,proto3" json:"type,omitempty"`
@@ -3221,7 +3231,7 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\bat_least\x18\x01 \x01(\x04R\aatLeast\"V\n" +
 	"\fStaleBounded\x12+\n" +
 	"\x03max\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03max\x12\x19\n" +
-	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xc4\x03\n" +
+	"\bat_least\x18\x02 \x01(\x04R\aatLeast\"\xed\x03\n" +
 	"\rAppendRequest\x12,\n" +
 	"\aentries\x18\n" +
 	" \x03(\v2\x12.synod.v1.NewEntryR\aentries\x123\n" +
@@ -3232,7 +3242,8 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x06cancel\x18\x0f \x01(\v2\x16.synod.v1.CancellationR\x06cancel\x12\x19\n" +
 	"\x05fence\x18\x04 \x01(\x04H\x01R\x05fence\x88\x01\x01\x12'\n" +
 	"\x04lock\x18\a \x01(\v2\x13.synod.v1.LockTokenR\x04lock\x12\x14\n" +
-	"\x05table\x18\v \x01(\tR\x05table\x121\n" +
+	"\x05table\x18\v \x01(\tR\x05table\x12'\n" +
+	"\x0frequired_queues\x18\x10 \x03(\tR\x0erequiredQueues\x121\n" +
 	"\asession\x18\x05 \x01(\v2\x15.synod.v1.SessionCallH\x00R\asession\x12,\n" +
 	"\x03key\x18\x06 \x01(\v2\x18.synod.v1.IdempotencyKeyH\x00R\x03keyB\n" +
 	"\n" +

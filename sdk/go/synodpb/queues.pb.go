@@ -155,7 +155,7 @@ const (
 	JobOutcome_JOB_OUTCOME_UNSPECIFIED JobOutcome = 0
 	// A worker has acknowledged it.
 	JobOutcome_JOB_OUTCOME_DONE JobOutcome = 1
-	// It is a dead letter, or was removed as one by `all_dead`.
+	// It is a dead letter, or was one when it was cancelled.
 	JobOutcome_JOB_OUTCOME_DEAD JobOutcome = 2
 	// It was cancelled, by a request or by the deletion of its stream.
 	JobOutcome_JOB_OUTCOME_CANCELLED JobOutcome = 3
@@ -250,8 +250,8 @@ type QueueConfig struct {
 	// do a group's jobs run in order.
 	MaxPerGroup uint32 `protobuf:"varint,14,opt,name=max_per_group,json=maxPerGroup,proto3" json:"max_per_group,omitempty"`
 	// Whenever a job becomes a dead letter, the log appends one entry of this type to those of the job's streams that have
-	// not ended. Its payload is JSON: {"queue": NAME, "job": INDEX, "attempts": N}. Empty, the default, appends nothing; only
-	// unset keeps the value.
+	// not ended. Its payload is JSON: {"queue": NAME, "job": INDEX, "attempts": N}. Its header `synod.dead-letter`, which no
+	// client can set, has the queue's name. Empty, the default, appends nothing; only unset keeps the value.
 	DeadLetterType *string `protobuf:"bytes,15,opt,name=dead_letter_type,json=deadLetterType,proto3,oneof" json:"dead_letter_type,omitempty"`
 	// Every entry of the log is a job, including those that the queue's own workers append. `query` must then be unset or
 	// have no items.
@@ -409,8 +409,9 @@ type CreateQueueRequest struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The configuration.
 	Config *QueueConfig `protobuf:"bytes,2,opt,name=config,proto3" json:"config,omitempty"`
-	// Only entries after this index are jobs. If unset, the queue starts at the beginning of the log. It is ignored if the
-	// queue exists.
+	// Only entries after this index are jobs: of a new queue, or by what the query adds to an existing one. If unset, a new
+	// queue starts at the beginning of the log. It is required if another queue, even a deleted one, has finished jobs that
+	// a new queue would run, and if the log has earlier entries that only the added query matches.
 	After         *uint64 `protobuf:"varint,3,opt,name=after,proto3,oneof" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -637,7 +638,7 @@ func (*UpdateQueueResponse) Descriptor() ([]byte, []int) {
 // A request for jobs.
 type ClaimRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The names of 1 to 32 queues, of which one supplies the jobs. Without `weights`, it is the first that has any.
+	// The names of 1 to 256 queues, of which one supplies the jobs. Without `weights`, it is the first that has any.
 	Queues []string `protobuf:"bytes,6,rep,name=queues,proto3" json:"queues,omitempty"`
 	// Maximum number of jobs, up to 1,000; 0 for 1. Beyond the first, they have at most 1 MiB together.
 	Max uint32 `protobuf:"varint,2,opt,name=max,proto3" json:"max,omitempty"`
@@ -646,7 +647,14 @@ type ClaimRequest struct {
 	// The worker's name, which `ListJobs` shows: at most 64 bytes; may be empty.
 	Worker string `protobuf:"bytes,4,opt,name=worker,proto3" json:"worker,omitempty"`
 	// Empty, or a weight of at least 1 for each of `queues`. Among those that have jobs, each is chosen in proportion to it.
-	Weights       []uint32 `protobuf:"varint,7,rep,packed,name=weights,proto3" json:"weights,omitempty"`
+	Weights []uint32 `protobuf:"varint,7,rep,packed,name=weights,proto3" json:"weights,omitempty"`
+	// A random id, such as a UUID: at most 64 bytes. Keep it until a response has `id_used`. A retry with it, at any member,
+	// returns the same jobs and restarts their leases, unless they were settled or extended, or have expired. Without an id,
+	// the jobs of a lost response wait for their leases to expire, and have used an attempt.
+	Id string `protobuf:"bytes,8,opt,name=id,proto3" json:"id,omitempty"`
+	// Gives up the claim with this `id`, after a request that got no response. Its jobs are released without using an
+	// attempt, and a delayed copy of the request leases none.
+	Cancel        bool `protobuf:"varint,9,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -716,7 +724,21 @@ func (x *ClaimRequest) GetWeights() []uint32 {
 	return nil
 }
 
-// Leased jobs. If this response is lost, they are delivered again when their leases expire.
+func (x *ClaimRequest) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *ClaimRequest) GetCancel() bool {
+	if x != nil {
+		return x.Cancel
+	}
+	return false
+}
+
+// Leased jobs.
 type ClaimResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The jobs, in the order of their leases; empty if there was none in time.
@@ -728,7 +750,9 @@ type ClaimResponse struct {
 	// The queue's `timeout`, counted like `lease`: no extension lasts beyond it.
 	Timeout *durationpb.Duration `protobuf:"bytes,4,opt,name=timeout,proto3" json:"timeout,omitempty"`
 	// The queue of the jobs, if there are any.
-	Queue         string `protobuf:"bytes,5,opt,name=queue,proto3" json:"queue,omitempty"`
+	Queue string `protobuf:"bytes,5,opt,name=queue,proto3" json:"queue,omitempty"`
+	// The `id` has leased jobs, now or earlier, or was cancelled. The next claim needs a new one.
+	IdUsed        bool `protobuf:"varint,6,opt,name=id_used,json=idUsed,proto3" json:"id_used,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -796,6 +820,13 @@ func (x *ClaimResponse) GetQueue() string {
 		return x.Queue
 	}
 	return ""
+}
+
+func (x *ClaimResponse) GetIdUsed() bool {
+	if x != nil {
+		return x.IdUsed
+	}
+	return false
 }
 
 // A leased job.
@@ -1474,7 +1505,10 @@ func (x *Queue) GetRecordLimit() uint32 {
 type DeleteQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its name.
-	Name          string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Fail with CONFLICT/QUEUE if it has an unfinished job or a dead letter. A concurrent append is certain to be noticed only
+	// if it has the queue in `required_queues`.
+	IfEmpty       bool `protobuf:"varint,2,opt,name=if_empty,json=ifEmpty,proto3" json:"if_empty,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1514,6 +1548,13 @@ func (x *DeleteQueueRequest) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *DeleteQueueRequest) GetIfEmpty() bool {
+	if x != nil {
+		return x.IfEmpty
+	}
+	return false
 }
 
 // The queue is deleted.
@@ -1925,8 +1966,7 @@ type CancelJobsRequest struct {
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The indexes of their entries: at most 1,000. Those to which the operation does not apply are ignored.
 	Indexes []uint64 `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
-	// Select all of the queue's dead letters. Their outcome stays DEAD, whereas a job that is cancelled by index is
-	// CANCELLED.
+	// Select all of the queue's dead letters.
 	AllDead       bool `protobuf:"varint,3,opt,name=all_dead,json=allDead,proto3" json:"all_dead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2181,7 +2221,7 @@ type SettleRequest_Fail struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The delay, up to 24 h. If unset, the queue's backoff.
 	Delay *durationpb.Duration `protobuf:"bytes,1,opt,name=delay,proto3" json:"delay,omitempty"`
-	// Why the attempt failed. The first 256 bytes are kept.
+	// Why the attempt failed. At most 256 bytes are kept: of several lines, the first and the last ones.
 	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2231,7 +2271,8 @@ func (x *SettleRequest_Fail) GetError() string {
 	return ""
 }
 
-// Makes the jobs available again, and does not count their attempts.
+// Makes the jobs available again, and does not count their attempts. After its first delivery a job keeps its place;
+// after a later one it goes behind the available jobs, as a failed or snoozed one does.
 type SettleRequest_Release struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Snoozes the jobs: they are retrying for this long, up to 24 h.
@@ -2326,7 +2367,7 @@ func (x *SettleRequest_Extend) GetLease() *durationpb.Duration {
 // Turns the jobs into dead letters.
 type SettleRequest_DeadLetter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why. The first 256 bytes are kept.
+	// Why. At most 256 bytes are kept: of several lines, the first and the last ones.
 	Error         string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2414,19 +2455,22 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\fskip_expired\x18\x05 \x01(\bR\vskipExpiredB\t\n" +
 	"\a_pausedB\b\n" +
 	"\x06_after\"\x15\n" +
-	"\x13UpdateQueueResponse\"\xa5\x01\n" +
+	"\x13UpdateQueueResponse\"\xcd\x01\n" +
 	"\fClaimRequest\x12\x16\n" +
 	"\x06queues\x18\x06 \x03(\tR\x06queues\x12\x10\n" +
 	"\x03max\x18\x02 \x01(\rR\x03max\x12-\n" +
 	"\x04wait\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x04wait\x12\x16\n" +
 	"\x06worker\x18\x04 \x01(\tR\x06worker\x12\x18\n" +
-	"\aweights\x18\a \x03(\rR\aweightsJ\x04\b\x01\x10\x02J\x04\b\x05\x10\x06\"\xe1\x01\n" +
+	"\aweights\x18\a \x03(\rR\aweights\x12\x0e\n" +
+	"\x02id\x18\b \x01(\tR\x02id\x12\x16\n" +
+	"\x06cancel\x18\t \x01(\bR\x06cancelJ\x04\b\x01\x10\x02J\x04\b\x05\x10\x06\"\xfa\x01\n" +
 	"\rClaimResponse\x12!\n" +
 	"\x04jobs\x18\x01 \x03(\v2\r.synod.v1.JobR\x04jobs\x12/\n" +
 	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x121\n" +
 	"\x06waited\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06waited\x123\n" +
 	"\atimeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\atimeout\x12\x14\n" +
-	"\x05queue\x18\x05 \x01(\tR\x05queue\"\x83\x01\n" +
+	"\x05queue\x18\x05 \x01(\tR\x05queue\x12\x17\n" +
+	"\aid_used\x18\x06 \x01(\bR\x06idUsed\"\x83\x01\n" +
 	"\x03Job\x12%\n" +
 	"\x05entry\x18\x01 \x01(\v2\x0f.synod.v1.EntryR\x05entry\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\rR\aattempt\x12\x18\n" +
@@ -2484,9 +2528,10 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\testimated\x18\x10 \x01(\bR\testimated\x12#\n" +
 	"\routcomes_from\x18\x11 \x01(\x04R\foutcomesFrom\x12\x18\n" +
 	"\arecords\x18\x12 \x01(\rR\arecords\x12!\n" +
-	"\frecord_limit\x18\x13 \x01(\rR\vrecordLimitJ\x04\b\x05\x10\x06\"(\n" +
+	"\frecord_limit\x18\x13 \x01(\rR\vrecordLimitJ\x04\b\x05\x10\x06\"C\n" +
 	"\x12DeleteQueueRequest\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\tR\x04name\"\x15\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
+	"\bif_empty\x18\x02 \x01(\bR\aifEmpty\"\x15\n" +
 	"\x13DeleteQueueResponse\"\x98\x02\n" +
 	"\aJobInfo\x12%\n" +
 	"\x05entry\x18\x01 \x01(\v2\x0f.synod.v1.EntryR\x05entry\x12(\n" +

@@ -42,15 +42,16 @@ const (
 // entry. The log is not trimmed past a job or a dead letter.
 //
 // To add a job, append an entry. A worker calls CreateQueue once, and then repeats:
-// 1. Claim, with a `wait` and a deadline that is longer.
+// 1. Claim, with an `id`, a `wait` and a deadline that is longer.
 // 2. While a job runs, Settle with `extend` after each third of the lease. If the receipt is `lost`, stop the job.
 // 3. Settle with `ack` or `fail`. To append a result exactly once, put the receipt into that append instead of sending `ack`.
 //
 // Every request may be retried after an unknown outcome. Except for CreateQueue and DeleteQueue, a request that names a
 // missing queue fails with NOT_FOUND/QUEUE.
 type QueuesClient interface {
-	// Creates a queue, or sets the given options of the one with this name. It never changes a query: it fails with
-	// CONFLICT/QUEUE unless the query is one of the queue's last eight, and `order_by` is the same.
+	// Creates a queue. If it exists, sets the given options and adds the query to the queue's. It never narrows a query, and
+	// does not bring back one that UpdateQueue has replaced. Fails with CONFLICT/QUEUE if `order_by` differs, or if `after` is
+	// required and unset.
 	CreateQueue(ctx context.Context, in *CreateQueueRequest, opts ...grpc.CallOption) (*CreateQueueResponse, error)
 	// Changes the given options, the query or the position of a queue, or pauses or resumes it.
 	UpdateQueue(ctx context.Context, in *UpdateQueueRequest, opts ...grpc.CallOption) (*UpdateQueueResponse, error)
@@ -202,15 +203,16 @@ func (c *queuesClient) RetryJobs(ctx context.Context, in *RetryJobsRequest, opts
 // entry. The log is not trimmed past a job or a dead letter.
 //
 // To add a job, append an entry. A worker calls CreateQueue once, and then repeats:
-// 1. Claim, with a `wait` and a deadline that is longer.
+// 1. Claim, with an `id`, a `wait` and a deadline that is longer.
 // 2. While a job runs, Settle with `extend` after each third of the lease. If the receipt is `lost`, stop the job.
 // 3. Settle with `ack` or `fail`. To append a result exactly once, put the receipt into that append instead of sending `ack`.
 //
 // Every request may be retried after an unknown outcome. Except for CreateQueue and DeleteQueue, a request that names a
 // missing queue fails with NOT_FOUND/QUEUE.
 type QueuesServer interface {
-	// Creates a queue, or sets the given options of the one with this name. It never changes a query: it fails with
-	// CONFLICT/QUEUE unless the query is one of the queue's last eight, and `order_by` is the same.
+	// Creates a queue. If it exists, sets the given options and adds the query to the queue's. It never narrows a query, and
+	// does not bring back one that UpdateQueue has replaced. Fails with CONFLICT/QUEUE if `order_by` differs, or if `after` is
+	// required and unset.
 	CreateQueue(context.Context, *CreateQueueRequest) (*CreateQueueResponse, error)
 	// Changes the given options, the query or the position of a queue, or pauses or resumes it.
 	UpdateQueue(context.Context, *UpdateQueueRequest) (*UpdateQueueResponse, error)

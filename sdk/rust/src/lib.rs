@@ -450,6 +450,22 @@ impl Client {
         // The client is closed also if this future is dropped.
         let _closed = self.binding.closed.clone().drop_guard();
         drop(tokio::time::timeout_at(retry::deadline_after(self.timeout), self.appender.close()).await);
+        self.await_withdrawals().await;
+    }
+
+    /// Gives up a lock or a claim in the background. Without a runtime, or after a failure, its lease expires.
+    pub(crate) fn withdraw(&self, request: impl Future + Send + 'static) {
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let in_flight = self.binding.withdrawals.subscribe();
+        runtime.spawn(async move {
+            request.await;
+            drop(in_flight);
+        });
+    }
+
+    /// Gives those requests a moment, since the program may be about to exit.
+    pub(crate) async fn await_withdrawals(&self) {
+        tokio::time::timeout(retry::WITHDRAWAL_WAIT, self.binding.withdrawals.closed()).await.ok();
     }
 
     /// Returns the state of this member and its cluster.

@@ -18,6 +18,10 @@ use tonic::Request;
 /// The longest wait of one request, so that a member that hangs is noticed.
 const WAIT_ROUND: Duration = Duration::from_secs(5);
 
+/// The longest TTL of an acquisition, and of a renewal.
+const FIRST_TTL: Duration = Duration::from_secs(15);
+const MAX_TTL: Duration = Duration::from_hours(24);
+
 /// Options of an acquisition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockOptions {
@@ -136,6 +140,8 @@ impl Lock {
         let mut contender =
             Contender { lock: self.clone(), holder: self.client.appender.unique_id(), has_left: false };
         let mut attempt_timeout = ATTEMPT_TIMEOUT;
+        // An invalid TTL stays in the acquisition, so that it is rejected before the wait.
+        let long_ttl = options.ttl.filter(|ttl| FIRST_TTL < *ttl && *ttl <= MAX_TTL);
         loop {
             let sent = Instant::now();
             let left = until.saturating_duration_since(sent);
@@ -143,13 +149,15 @@ impl Lock {
                 name: self.name.clone(),
                 holder: contender.holder.clone(),
                 value: options.value.clone(),
-                ttl: options.ttl.map(duration),
+                ttl: options.ttl.filter(|_| long_ttl.is_none()).map(duration),
                 wait: Some(duration(left.min(WAIT_ROUND))),
                 keep_waiting: left > WAIT_ROUND,
             });
             request.set_timeout(attempt_timeout.min(deadline.saturating_duration_since(sent)));
-            let response = match service(&self.client).acquire_lock(request).await.map_err(status_to_error) {
-                Ok(response) => response.into_inner(),
+            let response = match self.attempt(request, long_ttl).await {
+                Ok(response) => response,
+                // The first TTL ended before the renewal.
+                Err(error) if error.reason == v1::Reason::LeaseLost => continue,
                 Err(error) => {
                     let retry_at = Instant::now() + error.retry_after.unwrap_or(backoff.next_delay());
                     if error.is_final() || retry_at >= if error.is_retryable() { deadline } else { until } {
@@ -175,6 +183,26 @@ impl Lock {
                 }
             }
         }
+    }
+
+    /// Sends an acquisition once. If it succeeds, a renewal raises the TTL to `long_ttl`.
+    async fn attempt(
+        &self,
+        request: Request<AcquireLockRequest>,
+        long_ttl: Option<Duration>,
+    ) -> Result<v1::AcquireLockResponse, RequestError> {
+        let mut service = service(&self.client);
+        let mut response = service.acquire_lock(request).await.map_err(status_to_error)?.into_inner();
+        if let Some((lock, ttl)) = response.lock.as_mut().zip(long_ttl) {
+            let mut renewal = Request::new(RenewLockRequest {
+                name: self.name.clone(),
+                token: lock.token,
+                ttl: Some(duration(ttl)),
+            });
+            renewal.set_timeout(ATTEMPT_TIMEOUT.min(self.client.timeout));
+            lock.ttl = service.renew_lock(renewal).await.map_err(status_to_error)?.into_inner().ttl;
+        }
+        Ok(response)
     }
 
     /// Returns the holder; `None` if the lock is free.
@@ -207,8 +235,10 @@ impl Lock {
         sleep_until(renewed + ttl / 3).await;
         let mut backoff = Backoff::default();
         loop {
-            let (sent, mut request) =
-                (Instant::now(), Request::new(RenewLockRequest { name: self.name.clone(), token }));
+            let (sent, mut request) = (
+                Instant::now(),
+                Request::new(RenewLockRequest { name: self.name.clone(), token, ttl: None }),
+            );
             request.set_timeout(ATTEMPT_TIMEOUT.min(ttl / 3));
             match service(&self.client).renew_lock(request).await.map_err(status_to_error) {
                 Ok(_) => return Some(sent),
@@ -229,11 +259,8 @@ struct Contender {
 
 impl Drop for Contender {
     fn drop(&mut self) {
-        // Without a runtime, or after a failure, the TTL ends.
-        if !self.has_left
-            && let Ok(runtime) = tokio::runtime::Handle::try_current()
-        {
-            runtime.spawn(self.lock.clone().release(self.holder.clone()));
+        if !self.has_left {
+            self.lock.client.withdraw(self.lock.clone().release(self.holder.clone()));
         }
     }
 }

@@ -14,6 +14,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time of a first attempt, so that a request to a member that hangs is retried.
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a client that ends waits for the requests that give up its locks and claims.
+pub(crate) const WITHDRAWAL_WAIT: Duration = Duration::from_millis(500);
 /// Maximum time of any attempt.
 const MAX_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// A member may need longer than this for a response.

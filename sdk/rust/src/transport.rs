@@ -27,6 +27,8 @@ pub(crate) struct Binding {
     pub(crate) log_id: OnceLock<HeaderValue>,
     /// Cancelled when the client is closed.
     pub(crate) closed: CancellationToken,
+    /// Has a receiver for each request in flight that gives up a lock or a claim.
+    pub(crate) withdrawals: tokio::sync::watch::Sender<()>,
     /// The token of a direct client.
     pub(crate) token: Option<TokenFile>,
 }

@@ -204,7 +204,7 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * 1 to 32 queues for one worker. In an array, a queue supplies jobs only while those before it have none available. With an
+   * 1 to 256 queues for one worker. In an array, a queue supplies jobs only while those before it have none available. With an
    * object, the queues that have jobs are chosen in proportion to their weights, so that none starves.
    */
   queueSet(queues: readonly string[] | Readonly<Record<string, number>>): QueueSet {

@@ -7,6 +7,8 @@ use std::time::Duration;
 use synod_log::locks::LockToken;
 use synod_log::membership::Configuration;
 use synod_log::query::{Query, QueryItem, TermHasher};
+use synod_log::queues::DEAD_LETTER_HEADER;
+use synod_log::schedules::TICK_HEADERS;
 use synod_log::settings::{ElectionSettings, Limits, Retention, Settings};
 use synod_log::state_machine::Reply;
 use synod_log::timers::due::Due;
@@ -310,7 +312,7 @@ pub(crate) fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
         } else if headers.is_empty() && r#type.is_empty() && tags.is_empty() {
             Entry::from(payload)
         } else {
-            check_not_reserved(&r#type)?;
+            check_not_reserved(&r#type, &headers)?;
             let entry = Entry::new(payload, &headers).map_err(failure::invalid)?;
             entry.with_tags(&r#type, &tags).map_err(failure::invalid)?
         };
@@ -322,7 +324,15 @@ pub(crate) fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
     Ok(converted)
 }
 
-fn check_not_reserved(event_type: &str) -> Result<()> {
+/// Rejects the types and headers by which the log's own entries are recognized.
+fn check_not_reserved(event_type: &str, headers: &BTreeMap<String, String>) -> Result<()> {
+    if let Some(name) =
+        TICK_HEADERS.into_iter().chain([DEAD_LETTER_HEADER]).find(|name| headers.contains_key(*name))
+    {
+        return Err(failure::invalid(format!(
+            "only the log itself sets the header `{name}`: remove it, or give it another name"
+        )));
+    }
     let prefix = Entry::SYSTEM_TYPE_PREFIX;
     if event_type.starts_with(prefix) {
         let message = format!(
@@ -437,11 +447,21 @@ pub(crate) fn append(
     hasher: TermHasher,
     log: impl FnOnce() -> Option<ClusterId>,
 ) -> Result<Operation> {
-    let v1::AppendRequest { entries, conditions, ack, cancel: _, table: _, lock, fence, identity } = request;
+    let v1::AppendRequest {
+        entries,
+        conditions,
+        ack,
+        cancel: _,
+        table: _,
+        required_queues: queues,
+        lock,
+        fence,
+        identity,
+    } = request;
     let lock = lock.map(|v1::LockToken { name, token }| LockToken { name, token });
     let ack = ack.map(|ack| receipts::acknowledgement(ack, log())).transpose()?;
-    let preconditions = (ack.is_some() || lock.is_some())
-        .then(|| Box::new(Preconditions { ack, lock, ..Preconditions::default() }));
+    let preconditions = (ack.is_some() || lock.is_some() || !queues.is_empty())
+        .then(|| Box::new(Preconditions { ack, lock, queues, ..Preconditions::default() }));
     let identity = match identity {
         None => value::Identity::None,
         Some(append_request::Identity::Session(call)) => value::Identity::Session {

@@ -87,6 +87,8 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
         Command::List(selection) => list(&client, &selection.prefix, *output).await,
         Command::Watch(selection) => watch(&client, &selection.prefix, *output).await,
     };
+    // A waiter that was stopped gives up its place.
+    client.close().await;
     result.map_err(|error| member.explain(error))
 }
 

@@ -41,7 +41,19 @@ pub const QUEUE_GUARANTEED_RECORDS: usize = 64;
 /// Number of cancelled and discarded jobs that a queue remembers.
 pub const QUEUE_OUTCOMES: usize = 4_096;
 /// Maximum number of queues in one claim.
-pub const CLAIM_QUEUES: usize = 32;
+pub const CLAIM_QUEUES: usize = QUEUES;
+
+/// Maximum length of the id of a claim, in bytes.
+pub const CLAIM_ID_BYTES: usize = 64;
+
+/// Number of claims whose ids the log remembers, besides those that still have leases.
+pub const USED_CLAIMS: usize = 8_192;
+
+/// Number of queries of deleted queues that the log remembers.
+pub const DELETED_QUERIES: usize = 256;
+
+/// Maximum number of queues that an append requires.
+pub const REQUIRED_QUEUES: usize = 64;
 /// Maximum number of one group's jobs that a claim offers to its queue.
 pub const SCAN_GROUP_MATCHES: usize = 32;
 /// Maximum number of rewinds of the due clock whose timers a queue has yet to pass again.
@@ -79,6 +91,9 @@ pub const LOCK_HOLDER_BYTES: usize = 64;
 pub const LOCK_VALUE_BYTES: usize = 1_024;
 /// How long a lock is held without a renewal.
 pub const LOCK_TTL: core::ops::RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_hours(24);
+/// The longest TTL of a holder that has not renewed its lock, and so may never have learned that it has it.
+pub const LOCK_FIRST_TTL: Duration = Duration::from_secs(15);
+
 /// Maximum number of schedules.
 pub const SCHEDULES: usize = 256;
 /// Maximum length of a cron expression, and of the name of a time zone, in bytes.

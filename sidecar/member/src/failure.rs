@@ -147,13 +147,15 @@ pub fn disk_full(why: DiskFull) -> Failure {
         DiskFull::Leader => "the leader",
         DiskFull::Backlog => {
             let message = "a backlog of jobs has almost filled the disk, and the rest is kept for its workers: run more \
-                           workers, skip jobs with `synod queue update --after`, or make the volume larger";
+                           workers, or make the volume larger. Pausing the queue and `synod queue update --after` \
+                           drops jobs without running them";
             return rejected(Reason::DiskFull, message);
         }
         DiskFull::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),
     };
-    let message =
-        format!("the disk of {whose} is almost full: make the volume larger or shorten the retention");
+    let message = format!(
+        "the disk of {whose} is almost full: make the volume larger, or shorten the retention, which removes entries"
+    );
     rejected(Reason::DiskFull, message)
 }
 

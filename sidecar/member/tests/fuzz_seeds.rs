@@ -203,6 +203,7 @@ fn requests() -> Vec<Seed> {
         cancel: None,
         lock: None,
         table: String::new(),
+        required_queues: Vec::new(),
         fence: Some(9),
         identity: Some(v1::append_request::Identity::Session(v1::SessionCall {
             session: 5,

@@ -99,6 +99,7 @@ async fn a_waiting_claim_ends_and_a_subscriber_waits_for_the_abort() {
         max: 1,
         wait: Some(synod_proto::duration(TIMEOUT)),
         worker: String::new(),
+        ..Default::default()
     };
     let claim = tokio::spawn(async move { queues.claim(request).await });
     client.append("no job").await.unwrap();

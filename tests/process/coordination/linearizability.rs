@@ -70,7 +70,7 @@ impl Recorder {
                 self.record(&lock, "acquire", call, json!({"unknown": true, "value": holder}));
                 continue;
             };
-            let synod_proto::v1::Lock { token, holder, .. } = response.lock.unwrap();
+            let synod_proto::v1::Lock { token, holder, .. } = response.lock.or(response.held_by).unwrap();
             let op = if response.acquired { "acquire" } else { "observe" };
             self.record(&lock, op, call, json!({"ok": true, "version": token, "value": holder}));
             if !response.acquired {
@@ -81,7 +81,7 @@ impl Recorder {
             }
             let outcome = |ok: bool| json!({"ok": ok, "version": token});
             let call = self.begin().await;
-            match locks.renew_lock(once(RenewLockRequest { name: lock.clone(), token })).await {
+            match locks.renew_lock(once(RenewLockRequest { name: lock.clone(), token, ttl: None })).await {
                 Err(status)
                     if Failure::from_status(&status)
                         .is_none_or(|why| why.kind() != Reason::LeaseLost.of(Resource::Lock)) => {}

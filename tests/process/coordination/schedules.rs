@@ -28,11 +28,18 @@ async fn invalid_schedule_is_rejected_by_name_and_changes_nothing() {
     assert_invalid(client.put_schedule("s", zone).await, "`time_zone`");
     for entry in [
         NewEntry::new(vec![0; 8_193]),
-        NewEntry::new("x").header("tick", "1"),
         NewEntry::new("x").delay(TIMEOUT),
         NewEntry::tombstone("a", Tombstone::Delete),
     ] {
         assert_invalid(client.put_schedule("s", ScheduleConfig::new("@daily", entry)).await, "`entry`");
+    }
+    for header in ["schedule", "tick", "synod.dead-letter"] {
+        let forged = NewEntry::new("x").header(header, "1");
+        assert_invalid(client.put_schedule("s", ScheduleConfig::new("@daily", forged.clone())).await, header);
+        assert_eq!(
+            rejection(client.append_entries(vec![forged], AppendOptions::default()).await),
+            Reason::Invalid.into()
+        );
     }
     assert_eq!(client.schedule("s", Linearizable).await.unwrap().config, valid);
     await_tick(&client, "s").await;

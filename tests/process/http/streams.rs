@@ -123,7 +123,7 @@ async fn jobs_are_claimed_and_settled() {
     );
     assert_eq!(curl(socket, "/v1/queues/new", &["-X", "PUT", "-d", "{}"]).await.reason(), (400, "INVALID"));
     assert_eq!(
-        curl(socket, "/v1/queues/q?types=other", &["-X", "PUT"]).await.reason(),
+        curl(socket, "/v1/queues/q?types=job&config.order_by=a:", &["-X", "PUT"]).await.reason(),
         (409, "CONFLICT/QUEUE")
     );
     let idle = post("claim").await;
@@ -267,4 +267,19 @@ async fn jobs_are_scheduled_listed_and_cancelled() {
     let queue = get("").await["queue"].take();
     let fields = ["/config/max_attempts", "/paused", "/config/rate", "/backlog", "/scheduled", "/cancelled"];
     assert_eq!(json!(fields.map(|name| queue.pointer(name))), json!([7, true, 0.5, 0, 0, 3]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn append_requires_its_queue_which_is_deleted_only_if_empty() {
+    let cluster = Cluster::start_formed(1).await;
+    let socket = &cluster.members[0].socket;
+    let body = json!({"entries": [{"text": "x", "type": "job"}], "required_queues": ["q"]}).to_string();
+    let (append, delete) = ([JSON[0], JSON[1], "-d", &body], "/v1/queues/q?if_empty=true");
+    curl_ok(socket, "/v1/queues/q?types=job", &["-X", "PUT"]).await;
+    curl_ok(socket, "/v1/entries", &append).await;
+    assert_eq!(curl(socket, delete, &["-X", "DELETE"]).await.reason(), (409, "CONFLICT/QUEUE"));
+    curl_ok(socket, "/v1/queues/q/cancel?indexes=1", &["-X", "POST"]).await;
+    curl_ok(socket, delete, &["-X", "DELETE"]).await;
+    assert_eq!(curl(socket, "/v1/entries", &append).await.reason(), (404, "NOT_FOUND/QUEUE"));
 }

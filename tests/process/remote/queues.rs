@@ -48,7 +48,9 @@ async fn queues_belong_to_their_grant() {
     assert_denied(queues.list_jobs(with_token(&bill, dead())).await);
     assert_denied(queues.retry_jobs(with_token(&bill, all())).await);
     assert_denied(queues.cancel_jobs(with_token(&bill, cancel)).await);
-    assert_denied(queues.delete_queue(with_token(&bill, DeleteQueueRequest { name: name() })).await);
+    assert_denied(
+        queues.delete_queue(with_token(&bill, DeleteQueueRequest { name: name(), if_empty: false })).await,
+    );
     assert_denied(log.append(with_token(&bill, acknowledging.clone())).await);
     for (token, count) in [(&bill, 0), (&billing, 1)] {
         let listed = queues.list_queues(with_token(token, ListQueuesRequest::default())).await.unwrap();

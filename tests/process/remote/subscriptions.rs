@@ -75,6 +75,7 @@ async fn subscriptions_have_a_quota_that_claims_do_not_use() {
             max: 1,
             wait: Some(synod_proto::duration(TIMEOUT)),
             worker: String::new(),
+            ..Default::default()
         };
         assert_eq!(queues.claim(with_token(&token, claim)).await.unwrap().get_ref().jobs.len(), 1);
     }

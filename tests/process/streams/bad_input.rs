@@ -192,8 +192,8 @@ async fn invalid_queue_requests_are_rejected() {
         ),
         ("no groups", create("r", QueueConfig { max_per_group: 2, ..base() }), Reason::Invalid.into()),
         (
-            "another query",
-            create("q", QueueConfig { query: query(1, names(2), vec![]), ..base() }),
+            "another order",
+            create("q", QueueConfig { order_by: "a:".into(), ..base() }),
             Reason::Conflict.of(Resource::Queue),
         ),
     ] {
@@ -264,7 +264,7 @@ async fn omitted_fields_do_not_select_the_whole_log() {
         ("both", config(query(1, names(1), vec![]), true)),
     ] {
         let failure = assert_rejected(what, queues.create_queue(create(config)).await, Reason::Invalid);
-        assert!(failure.message.contains("`all_entries`"), "{what}: {failure:?}");
+        assert!(failure.message.contains("`config.all_entries`"), "{what}: {failure:?}");
     }
     assert!(queues.create_queue(create(config(None, true))).await.unwrap().get_ref().created);
     let update = |config| v1::UpdateQueueRequest { name: "q".into(), config, ..Default::default() };

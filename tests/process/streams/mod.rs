@@ -1,5 +1,6 @@
 //! Streams, conditions, idempotency keys and queues on real members (docs: socket.md).
 
+mod advice;
 mod bad_input;
 mod caches;
 mod commands;
@@ -75,6 +76,10 @@ pub(crate) async fn create_queue(client: &Client, options: QueueOptions) -> Queu
     let (queue, lease) = (client.queue("jobs"), options.lease.or(Some(Duration::from_hours(1))));
     assert!(queue.create_with(Query::types(["job"]), QueueOptions { lease, ..options }).await.unwrap());
     queue
+}
+
+fn starting_after(index: u64) -> QueueOptions {
+    QueueOptions { after: Some(index), ..QueueOptions::default() }
 }
 
 /// Waits for a job.

@@ -4,6 +4,8 @@ use super::*;
 use crate::common::mounts::{Filler, Mounts};
 use crate::history::await_metric;
 use synod_client::JobInfo;
+use synod_proto::v1::ClaimRequest;
+use synod_proto::v1::queues_client::QueuesClient;
 
 /// Claims what is available now.
 pub(super) async fn claim_all(queue: &Queue) -> Vec<Job> {
@@ -83,7 +85,7 @@ async fn group_is_leased_one_job_at_a_time() {
     assert_eq!((status.backlog, status.retrying, status.oldest_index), (6, 1, Some(2)));
     assert_eq!(status.stalled, None);
     let retries = client.queue("retries");
-    let options = QueueOptions { max_in_flight: Some(2), ..QueueOptions::default() };
+    let options = QueueOptions { max_in_flight: Some(2), after: Some(0), ..QueueOptions::default() };
     retries.create_with(Query::tags(["order:a"]), options).await.unwrap();
     retries.fail(&claim_all(&retries).await, Some(Duration::from_hours(1)), "").await.unwrap();
     let status = retries.get(Consistency::Linearizable).await.unwrap();
@@ -91,7 +93,7 @@ async fn group_is_leased_one_job_at_a_time() {
     assert_eq!(indexes(&claim_all(&retries).await), [6, 7], "retrying jobs are not in flight");
     // Another queue of the same entries is independent.
     let audit = client.queue("audit");
-    audit.create(Query::tags(["order:b"])).await.unwrap();
+    audit.create_with(Query::tags(["order:b"]), starting_after(0)).await.unwrap();
     assert_eq!(indexes(&claim_all(&audit).await), [3, 10]);
 }
 
@@ -129,7 +131,7 @@ async fn leases_expire_in_an_idle_log_and_survive_restarts() {
         queue.claim(1, Duration::ZERO).await.unwrap_err().kind(),
         Reason::NotFound.of(Resource::Queue)
     );
-    create_queue(&client, QueueOptions::default()).await;
+    create_queue(&client, starting_after(0)).await;
     assert_eq!(indexes(&claim_all(&queue).await), [1, 2]);
     assert_eq!(queue.ack(&jobs).await.unwrap().len(), 2);
 }
@@ -228,10 +230,40 @@ async fn a_claim_that_is_chosen_after_its_client_has_left_uses_no_attempt() {
         _ = queue.claim(1, TIMEOUT) => panic!("a claim has ended without a quorum"),
         () = give_up => {}
     }
-    // The cancellation reaches the member asynchronously. Until then, it would deliver the job.
-    await_requests(0).await;
     followers.iter().for_each(|member| member.signal(rustix::process::Signal::CONT));
     // This comes after the abandoned claim in the log.
     client.append("no job").await.unwrap();
     assert_eq!(claim_one(&queue).await.attempt, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_claim_gets_the_same_jobs_at_every_member_and_from_any_queue_of_its_set() {
+    let cluster = Cluster::start_formed(3).await;
+    let client = connect(&cluster.members[0]);
+    let queue = create_queue(&client, QueueOptions::default()).await;
+    client.queue("urgent").create(Query::types(["urgent"])).await.unwrap();
+    add_jobs(&client, &["first", "second"]).await;
+    let claim = async |member: &Member| {
+        let request = ClaimRequest {
+            queues: vec!["urgent".into(), "jobs".into()],
+            id: "id".into(),
+            ..Default::default()
+        };
+        let queues = QueuesClient::new(synod_client::wire::channel(&member.socket).unwrap());
+        until("the member responds", || async { queues.clone().claim(request.clone()).await })
+            .await
+            .into_inner()
+    };
+    let lost = claim(&cluster.members[0]).await;
+    client
+        .append_entries(vec![NewEntry::new("").event_type("urgent")], AppendOptions::default())
+        .await
+        .unwrap();
+    for member in &cluster.members {
+        assert_eq!(claim(member).await.jobs, lost.jobs);
+    }
+    assert!(queue.ack(&[&lost.jobs[0].receipt]).await.unwrap().is_empty());
+    let late = claim(&cluster.members[1]).await;
+    assert!(late.id_used && late.jobs.is_empty());
 }

@@ -185,6 +185,7 @@ impl Content {
             Entries::Full(entries) => entries.clone(),
         };
         AppendRequest {
+            required_queues: Vec::new(),
             entries,
             conditions: self.conditions.clone(),
             ack: self.ack.clone(),

@@ -117,10 +117,11 @@ impl Queue {
         self.create_with(query, QueueOptions::default()).await
     }
 
-    /// Creates the queue, or sets the given options. Returns whether it is new; `false` also if an earlier attempt created it.
+    /// Creates the queue, or widens its query and sets the given options. Returns whether it is new; `false` also if
+    /// an earlier attempt created it.
     ///
     /// # Errors
-    /// See [`RequestError`]; `Reason::Conflict` if it has another query (see [`Queue::update`]) or order, and
+    /// See [`RequestError`]; `Reason::Conflict` if it has another order or needs [`QueueOptions::after`], and
     /// `Reason::TooMany`.
     pub async fn create_with(&self, query: Query, options: QueueOptions) -> Result<bool, RequestError> {
         let (name, after) = (self.name.clone(), options.after);
@@ -134,8 +135,8 @@ impl Queue {
         Ok(response.await?.created)
     }
 
-    /// Leases up to `max` (1 to 1,000) of the next available jobs. If there is none, waits up to `wait` for one. Jobs whose
-    /// response is lost are delivered again when their leases expire.
+    /// Leases up to `max` (1 to 1,000) of the next available jobs. If there is none, waits up to `wait` for one. A lost
+    /// response uses no attempt of a job, and neither does dropping the future.
     ///
     /// # Errors
     /// See [`RequestError`].
@@ -249,7 +250,7 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn delete(&self) -> Result<(), RequestError> {
-        let request = DeleteQueueRequest { name: self.name.clone() };
+        let request = DeleteQueueRequest { name: self.name.clone(), if_empty: false };
         call(
             &self.client,
             request,

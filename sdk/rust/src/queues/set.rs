@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 /// The longest wait of one claim, which must end well within the timeout of an attempt.
 const CLAIM_ROUND: Duration = Duration::from_secs(5);
-const MAX_QUEUES: usize = 32;
+const MAX_QUEUES: usize = 256;
 
-/// 1 to 32 queues that share the slots of a worker, by strict priority or by weights. All of them must exist.
+/// 1 to 256 queues that share the slots of a worker, by strict priority or by weights. All of them must exist.
 #[derive(Clone, Debug)]
 pub struct QueueSet {
     pub(super) client: Client,
@@ -57,16 +57,17 @@ impl QueueSet {
             return Err(RequestError::invalid_argument("a claim's `max` is 1 to 1,000"));
         }
         self.validate()?;
-        let until = deadline_after(wait);
+        let (until, mut claim) = (deadline_after(wait), Claim::new(self));
         loop {
             let left = until.saturating_duration_since(Instant::now());
             let round = left.min(CLAIM_ROUND);
             let client = self.client.clone().timeout(self.client.timeout.saturating_add(round));
-            let request = self.claim_request(max, round);
+            let request = claim.request(max, round);
             let claimed =
                 call(&client, request, |mut service, request| async move { service.claim(request).await })
                     .await?;
-            if !claimed.jobs.is_empty() || left == round {
+            claim.note_response(&claimed);
+            if !claimed.jobs.is_empty() || left == round && !claimed.id_used {
                 return Ok(Self::leased_jobs(claimed));
             }
         }
@@ -75,7 +76,7 @@ impl QueueSet {
     pub(super) fn validate(&self) -> Result<(), RequestError> {
         let names = BTreeSet::from_iter(self.queues.iter().map(|(name, _)| name));
         if names.len() != self.queues.len() || !(1..=MAX_QUEUES).contains(&names.len()) {
-            return Err(RequestError::invalid_argument("a set has 1 to 32 different queues"));
+            return Err(RequestError::invalid_argument("a set has 1 to 256 different queues"));
         }
         if self.queues.iter().any(|(_, weight)| *weight == Some(0)) {
             return Err(RequestError::invalid_argument("the weight of a queue is at least 1"));
@@ -89,12 +90,6 @@ impl QueueSet {
 
     pub(super) fn queue_of(&self, job: &Job) -> Queue {
         Queue { client: self.client.clone(), name: job.queue.clone(), worker: String::new() }
-    }
-
-    pub(super) fn claim_request(&self, max: u32, wait: Duration) -> ClaimRequest {
-        let queues = self.queues.iter().map(|(name, _)| name.clone()).collect();
-        let weights = self.queues.iter().filter_map(|(_, weight)| *weight).collect();
-        ClaimRequest { queues, weights, max, wait: Some(duration(wait)), worker: self.worker.clone() }
     }
 
     pub(super) fn leased_jobs(ClaimResponse { jobs, lease, timeout, queue, .. }: ClaimResponse) -> Vec<Job> {
@@ -111,5 +106,52 @@ impl QueueSet {
             state: Arc::default(),
         });
         jobs.collect()
+    }
+}
+
+/// The requests that share an id, so that a retry gets the jobs of a lost response. Dropping it gives those jobs back.
+pub(super) struct Claim<'a> {
+    set: &'a QueueSet,
+    id: String,
+    /// The number of requests that got no response.
+    unanswered: usize,
+}
+
+impl<'a> Claim<'a> {
+    pub(super) fn new(set: &'a QueueSet) -> Claim<'a> {
+        Claim { set, id: set.client.appender.unique_id(), unanswered: 0 }
+    }
+
+    pub(super) fn request(&mut self, max: u32, wait: Duration) -> ClaimRequest {
+        self.unanswered += 1;
+        ClaimRequest {
+            queues: self.set.queues.iter().map(|(name, _)| name.clone()).collect(),
+            weights: self.set.queues.iter().filter_map(|(_, weight)| *weight).collect(),
+            max,
+            wait: Some(duration(wait)),
+            worker: self.set.worker.clone(),
+            id: self.id.clone(),
+            cancel: false,
+        }
+    }
+
+    pub(super) fn note_response(&mut self, response: &ClaimResponse) {
+        self.unanswered -= 1;
+        if response.id_used {
+            (self.id, self.unanswered) = (self.set.client.appender.unique_id(), 0);
+        }
+    }
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        if self.unanswered == 0 {
+            return;
+        }
+        let (client, request) =
+            (self.set.client.clone(), ClaimRequest { cancel: true, ..self.request(0, Duration::ZERO) });
+        self.set.client.withdraw(async move {
+            call(&client, request, |mut service, request| async move { service.claim(request).await }).await
+        });
     }
 }

@@ -27,8 +27,9 @@ pub struct QueueOptions {
     pub max_in_flight: Option<u32>,
     /// With this many dead letters the queue takes no new jobs; default 65,536.
     pub max_dead_letters: Option<u32>,
-    /// Only entries after this index are jobs; by default all that the log has. Creating a queue that exists ignores it. An
-    /// update seeks, so finished jobs after the index run again; the queue must be paused, and have no leased job.
+    /// Only entries after this index are jobs; by default all that the log has. If the queue exists, a creation applies
+    /// it to what its query adds. An update seeks, so finished jobs after the index run again; the queue must be paused,
+    /// and have no leased job.
     pub after: Option<u64>,
     /// The longest run of one attempt: 1 s to 30 days; default 1 hour, or `lease` if that is longer.
     pub timeout: Option<Duration>,

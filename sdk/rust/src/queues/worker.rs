@@ -1,6 +1,7 @@
 //! The worker loop: claims jobs, runs a handler for each, extends their leases and settles them.
 
 use super::job::MAX_JOBS;
+use super::set::Claim;
 use super::{Job, Queue, QueueSet, service, shorten};
 use crate::error::{AppendError, RequestError, status_to_error};
 use crate::retry::{ATTEMPT_TIMEOUT, Backoff, next_timeout};
@@ -16,8 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tonic::Request;
 
-/// How long a claim waits. A claim is never cancelled, because that would waste an attempt of its jobs, so this bounds the
-/// time that an idle worker needs to stop.
+/// How long a claim waits. A worker that stops waits for the response, so this bounds the time that an idle one needs.
 const CLAIM_WAIT: Duration = Duration::from_secs(1);
 /// The part of a lease that a handler may use. The rest is its time to stop, and covers the drift of the clocks.
 const USABLE_LEASE: f64 = 0.9;
@@ -192,13 +192,14 @@ impl Worker {
         let (mut running, mut backoff, mut result) = (JoinSet::new(), Backoff::default(), Ok(()));
         // It is not reset, because a log that was slow for one claim is likely to be slow for the next.
         let mut timeout = ATTEMPT_TIMEOUT;
+        let mut claim = Claim::new(&self.queues);
         while !self.stopping.is_cancelled() {
             while running.try_join_next().is_some() {}
             if running.len() == concurrency {
                 running.join_next().await;
                 continue;
             }
-            match self.claim(concurrency - running.len(), timeout).await {
+            match self.claim(&mut claim, concurrency - running.len(), timeout).await {
                 Ok((jobs, leased_at)) => {
                     backoff.reset();
                     for job in jobs {
@@ -220,18 +221,25 @@ impl Worker {
                 }
             }
         }
+        drop(claim);
         while running.join_next().await.is_some() {}
+        self.queues.client.await_withdrawals().await;
         result
     }
 
     /// Makes a single attempt, so that the worker can stop during an outage. Also returns the earliest start of the leases.
-    async fn claim(&self, max: usize, timeout: Duration) -> Result<(Vec<Job>, Instant), RequestError> {
+    async fn claim(
+        &self,
+        claim: &mut Claim<'_>,
+        max: usize,
+        timeout: Duration,
+    ) -> Result<(Vec<Job>, Instant), RequestError> {
         let max = u32::try_from(max.min(MAX_JOBS)).unwrap_or(1);
-        let (mut request, sent_at) =
-            (Request::new(self.queues.claim_request(max, CLAIM_WAIT)), Instant::now());
+        let (mut request, sent_at) = (Request::new(claim.request(max, CLAIM_WAIT)), Instant::now());
         request.set_timeout(timeout);
         let claimed =
             service(&self.queues.client).claim(request).await.map_err(status_to_error)?.into_inner();
+        claim.note_response(&claimed);
         let waited = claimed.waited.as_ref().and_then(synod_proto::span).unwrap_or_default();
         Ok((QueueSet::leased_jobs(claimed), sent_at + waited))
     }

@@ -116,15 +116,15 @@ impl RequestGenerator {
     pub(super) fn lock_operation(&mut self) -> Operation {
         let (holder, number) = (self.common_name(), self.likely_number());
         let action = match self.byte() % 8 {
-            0 => LockAction::Renew(number),
+            0 => LockAction::Renew { token: number, ttl: None },
             1 => LockAction::Release(number),
-            2 => LockAction::Abandon(number),
+            2 => LockAction::Renew { token: number, ttl: Some(Duration::from_secs(self.likely_number())) },
             3 => LockAction::Leave(holder),
             kind => {
                 let (value, ttl) = (self.name().into(), Duration::from_secs(self.likely_number()));
                 LockAction::Acquire {
-                    request: LockRequest { holder, value, ttl, nonce: number },
-                    waits: kind > 4,
+                    request: LockRequest { holder, value, ttl },
+                    wait: Duration::from_secs(if kind > 4 { number } else { 0 }),
                 }
             }
         };
@@ -180,7 +180,12 @@ impl RequestGenerator {
             5 => QueueAction::Settle(self.receipts(), Settlement::Extend(span)),
             6 => QueueAction::Settle(self.receipts(), Settlement::Retry { delay: span, error: self.name() }),
             7 => QueueAction::Settle(self.receipts(), Settlement::DeadLetter(self.name())),
-            _ => QueueAction::Claim { max: self.number_u32(), scan: self.scan(), worker: self.common_name() },
+            _ => QueueAction::Claim {
+                max: self.number_u32(),
+                scan: self.scan(),
+                worker: self.common_name(),
+                id: Some(self.likely_number()).filter(|id| *id > 0).map(synod_log::queues::ClaimId),
+            },
         };
         Operation::Queue(Box::new(QueueOperation { name, action }))
     }

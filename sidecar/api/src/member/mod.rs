@@ -467,7 +467,8 @@ impl Member {
     }
 
     fn start_background_tasks(&mut self, context: &Context, services: Services, metrics: Arc<Metrics>) {
-        let Services { checkpoints, .. } = services;
+        let Services { checkpoints, clients, .. } = services;
+        self.tasks.push(spawn(clients.finish_widenings().in_current_span()));
         let worker = CheckpointWorker::new(checkpoints.clone());
         self.tasks.push(spawn(worker.run().in_current_span()));
         self.tasks.push(spawn(indexer::run(self.shared.clone()).in_current_span()));

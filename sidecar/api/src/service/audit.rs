@@ -37,12 +37,14 @@ fn describe(operation: &Operation) -> Option<(&'static str, String)> {
         Operation::Queue(queue) => {
             let action = match queue.action {
                 QueueAction::Create { .. } => "Queues.CreateQueue",
-                QueueAction::Delete => "Queues.DeleteQueue",
+                QueueAction::Delete | QueueAction::DeleteEmpty { .. } => "Queues.DeleteQueue",
                 QueueAction::Update(_) | QueueAction::Backfill(_) => "Queues.UpdateQueue",
                 QueueAction::Jobs { action, .. } => job_rpc(action),
                 QueueAction::Requeue(_) => "Queues.RetryJobs",
                 QueueAction::Discard(_) => "Queues.CancelJobs",
-                QueueAction::Claim { .. } | QueueAction::Settle(..) => return None,
+                QueueAction::Claim { .. } | QueueAction::Settle(..) | QueueAction::CancelClaim(_) => {
+                    return None;
+                }
             };
             (action, queue.name.clone())
         }

@@ -142,7 +142,7 @@ impl Service {
                     "the name of a placeholder begins with {PLACEHOLDER_PREFIX}"
                 )));
             }
-            self.delete_queue(context, DeleteQueueRequest { name: name.clone() }).await?;
+            self.delete_queue(context, DeleteQueueRequest { name: name.clone(), if_empty: false }).await?;
         }
         Ok(())
     }

@@ -21,7 +21,6 @@ pub(crate) mod scope;
 mod session_quota;
 pub(crate) mod tables;
 mod trace_headers;
-mod undo;
 
 use futures::Stream;
 use permits::{Permit, Permits};

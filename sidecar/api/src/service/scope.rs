@@ -79,6 +79,7 @@ impl Remote {
         if let Some(lock) = &request.lock {
             self.check_use("lock", Permission::Lock, &lock.name)?;
         }
+        request.required_queues.iter().try_for_each(|name| self.check_prefix("queue", name))?;
         if !is_filler(request) {
             self.scope_content(request)?;
         }

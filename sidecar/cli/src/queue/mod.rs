@@ -18,7 +18,7 @@ use synod_proto::v1;
 /// log is not trimmed past an unfinished job or a dead letter.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
-    /// Create a queue, or set the given options of one that exists.
+    /// Create a queue, or add a filter and options to one that exists.
     Create(Box<Create>),
     /// Change the given options of a queue, its position, or its filter for the entries that are appended later.
     Update(Box<Update>),
@@ -59,7 +59,8 @@ pub(super) struct Target {
 pub(super) struct Create {
     #[command(flatten)]
     settings: Settings,
-    /// Only entries after this index are jobs; by default all that the log has. Ignored if the queue exists.
+    /// Only entries after this index are jobs; by default all that the log has. If the queue exists, it applies to what the filter
+    /// adds. Required if the queue would repeat jobs of another queue, or if the log has entries of an added type.
     #[arg(long, value_name = "INDEX")]
     after: Option<u64>,
 }

@@ -127,6 +127,9 @@ impl SystemState {
         if let Some(ack) = append.ack() {
             self.queues.acknowledge(ack, self.log_time);
         }
+        if let Some(preconditions) = &append.preconditions {
+            self.queues.note_required(&preconditions.queues, tail.next());
+        }
         if let Some(timers) = timers {
             self.timers = timers;
         }
@@ -149,7 +152,10 @@ impl SystemState {
 
     /// Returns why the append's lock, condition or acknowledgement fails, if it does.
     pub(crate) fn find_rejection(&self, append: &Append) -> Result<Option<Outcome>, ApplyError> {
-        let Some(Preconditions { lock, tick, .. }) = append.preconditions.as_deref() else { return Ok(None) };
+        let Some(Preconditions { lock, tick, queues, .. }) = append.preconditions.as_deref() else {
+            return Ok(None);
+        };
+        self.queues.check_required(queues)?;
         tick.iter().try_for_each(|tick| self.schedules.check_advance(&tick.name, tick.advance))?;
         if lock.as_ref().is_some_and(|lock| !self.locks.is_current(lock)) {
             return Ok(Some(Outcome::LockLost));

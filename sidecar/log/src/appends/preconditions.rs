@@ -8,6 +8,7 @@ use crate::retention::Footprint;
 use crate::schedules::Tick;
 use crate::state_machine::CommandError;
 use crate::types::Index;
+use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
@@ -147,6 +148,8 @@ pub struct Preconditions {
     pub deletion_share: Option<u8>,
     /// The lock that the client must hold.
     pub lock: Option<LockToken>,
+    /// The queues that must exist. They are not part of the digest.
+    pub queues: Vec<String>,
     /// Set if the append is a tick of a schedule. Clients cannot set it.
     pub tick: Option<Tick>,
     /// Jobs that are withdrawn if and only if the entries are appended. It is not part of the digest.
@@ -198,7 +201,9 @@ impl Preconditions {
         let jobs = self.jobs.as_ref().map_or(0, |jobs| 9 * jobs.tombstones.len());
         let lock = self.lock.as_ref().map_or(0, |lock| lock.name.len() + 12);
         let tick = self.tick.as_ref().map_or(0, |tick| tick.name.len() + 32);
+        let queues: usize = self.queues.iter().map(|name| name.len() + 2).sum();
         condition
+            + queues
             + lock
             + tick
             + jobs
@@ -217,6 +222,10 @@ impl Preconditions {
                 "an append has at most 16 `conditions`, with 128 items and 1,024 types and tags together",
             ));
         }
+        if self.queues.len() > limits::REQUIRED_QUEUES {
+            return Err(CommandError::Field("an append has at most 64 `required_queues`"));
+        }
+        self.queues.iter().try_for_each(|name| crate::names::check(name))?;
         self.lock.iter().try_for_each(|lock| crate::names::check(&lock.name))?;
         self.withdrawal.iter().try_for_each(Withdrawal::validate)?;
         self.ack.iter().try_for_each(Acknowledgement::validate)

@@ -123,6 +123,8 @@ impl Preconditions {
         w.option(self.withdrawal.as_ref(), Writer::derived);
         w.option(self.stub.as_ref(), Writer::derived);
         w.option(self.deletion_share, Writer::u8);
+        w.varint(self.queues.len() as u64);
+        self.queues.iter().for_each(|name| w.short_bytes(name.as_bytes()));
     }
 
     pub(crate) fn read(r: &mut Reader) -> Result<Preconditions, DecodeError> {
@@ -145,6 +147,9 @@ impl Preconditions {
             withdrawal: r.option(Reader::derived)?,
             stub: r.option(Reader::derived)?,
             deletion_share: r.option(Reader::u8)?,
+            queues: (0..r.short_length("queues", limits::REQUIRED_QUEUES, 1)?)
+                .map(|_| r.short_text("queue", limits::NAME_BYTES))
+                .collect::<Result<_, _>>()?,
             names: None,
         })
     }

@@ -2,6 +2,7 @@
 
 use super::command::{LockAction, LockOperation, LockRequest};
 use super::{Contender, Lock, Locks};
+use crate::arithmetic::log_time_after;
 use crate::grants::Owner;
 use crate::limits;
 use crate::state_machine::LockReply;
@@ -12,8 +13,8 @@ use core::time::Duration;
 /// What an operation does to the contenders of its lock.
 enum Change<'a> {
     None,
-    Add(&'a LockRequest),
-    Renew { position: usize, nonce: Option<u64> },
+    Add { request: &'a LockRequest, wait: Duration },
+    Renew { position: usize, ttl: Duration, wait: Duration },
     Remove { position: usize },
 }
 
@@ -27,24 +28,24 @@ impl Locks {
         let mut lock = self.take(name);
         match change {
             Change::None => {}
-            Change::Add(request) => {
+            Change::Add { request, wait } => {
+                let waits_until = Some(log_time_after(context.now, wait));
                 let (request, owner) = (request.clone(), context.owner());
                 *self.records.entry(owner.clone()).or_default() += 1;
-                let mut contender =
-                    Contender { request, owner, expires_at: context.now, has_other_requests: false };
+                let mut contender = Contender { request, owner, expires_at: context.now, waits_until };
                 contender.renew(context.now);
                 let end = lock.contenders.len();
                 inject!(LastWaiterFirst, end = end.min(1));
                 lock.contenders.insert(end, contender);
             }
-            Change::Renew { position, nonce } => {
+            Change::Renew { position, ttl, wait } => {
                 let contender = &mut lock.contenders[position];
+                // A delayed copy of the acquisition must not take back what a renewal has promised.
+                let longest = contender.request.ttl.max(ttl);
+                inject!(DuplicateShortensLock, longest = if ttl.is_zero() { longest } else { ttl });
+                contender.request.ttl = longest;
+                contender.waits_until = Some(log_time_after(context.now, wait));
                 contender.renew(context.now);
-                contender.has_other_requests |= match nonce {
-                    Some(nonce) => core::mem::replace(&mut contender.request.nonce, nonce) != nonce,
-                    // A client can read its token after a timeout. The renewal then promises it a whole TTL.
-                    None => true,
-                };
             }
             Change::Remove { position } => self.remove(name, &mut lock, |at, _| at == position),
         }
@@ -71,25 +72,21 @@ impl Locks {
         let remove =
             |position: Option<usize>| position.map_or(Change::None, |position| Change::Remove { position });
         Ok(match &operation.action {
-            LockAction::Acquire { request, waits } => match find(&request.holder) {
-                Some(position @ 1..) if !waits => Change::Remove { position },
-                Some(position) => Change::Renew { position, nonce: Some(request.nonce) },
-                None if !waits && !contenders.is_empty() => Change::None,
+            LockAction::Acquire { request, wait } => match find(&request.holder) {
+                Some(position @ 1..) if wait.is_zero() => Change::Remove { position },
+                Some(position) => Change::Renew { position, ttl: request.ttl, wait: *wait },
+                None if wait.is_zero() && !contenders.is_empty() => Change::None,
                 None if contenders.len() <= limits::LOCK_WAITERS && self.admits(context) => {
-                    Change::Add(request)
+                    Change::Add { request, wait: *wait }
                 }
                 None => return Err(ApplyError::TooManyLocks),
             },
-            LockAction::Renew(token) if holds(*token) => Change::Renew { position: 0, nonce: None },
-            LockAction::Renew(_) => return Err(ApplyError::LockLost),
+            LockAction::Renew { token, ttl } if holds(*token) => {
+                Change::Renew { position: 0, ttl: ttl.unwrap_or_default(), wait: Duration::ZERO }
+            }
+            LockAction::Renew { .. } => return Err(ApplyError::LockLost),
             LockAction::Release(token) => remove(holds(*token).then_some(0)),
             LockAction::Leave(holder) => remove(find(holder)),
-            LockAction::Abandon(nonce) => {
-                let position = contenders.iter().position(|other| other.request.nonce == *nonce);
-                let may_be_in_use = position == Some(0) && contenders[0].has_other_requests;
-                inject!(RetriedLockAbandoned, may_be_in_use = false);
-                if may_be_in_use { Change::None } else { remove(position) }
-            }
         })
     }
 
@@ -111,6 +108,12 @@ impl Locks {
 
     /// Gives the first contender a token if it has none, and stores the lock unless it is free.
     fn store(&mut self, name: &str, mut lock: Lock) {
+        if let Some(holder) = lock.contenders.first_mut() {
+            // Its member may report the acquisition, so it keeps the lock for its TTL, however soon its wait would have ended.
+            let timeout = None;
+            inject!(HolderEndsWithItsWait, timeout = holder.waits_until);
+            holder.waits_until = timeout;
+        }
         let Some(expiry) = lock.next_expiry() else { return };
         if lock.token == 0 {
             self.last_token = self.last_token.saturating_add(1);
@@ -143,7 +146,7 @@ impl Locks {
     pub(crate) fn expire(&mut self, now: Duration) {
         while let Some((_, name)) = self.expiries.first().filter(|(expiry, _)| *expiry <= now).cloned() {
             let mut lock = self.take(&name);
-            self.remove(&name, &mut lock, |_, contender| contender.expires_at <= now);
+            self.remove(&name, &mut lock, |_, contender| contender.end() <= now);
             self.store(&name, lock);
         }
     }

@@ -1,6 +1,6 @@
 //! The operations on locks, and their bounds.
 
-use crate::state_machine::CommandError;
+use crate::state_machine::{CommandError, LockStatus};
 use crate::{limits, names};
 use alloc::string::String;
 use bytes::Bytes;
@@ -27,12 +27,9 @@ pub struct LockRequest {
     /// What others see while it holds the lock.
     #[cbor(n(1), with = "crate::encoding::byte_string")]
     pub value: Bytes,
-    /// How long it holds the lock, or waits for it, without a renewal.
+    /// How long it holds the lock, or waits for it, without a renewal; at most [`limits::LOCK_FIRST_TTL`].
     #[n(2)]
     pub ttl: Duration,
-    /// A random number for each RPC.
-    #[n(3)]
-    pub nonce: u64,
 }
 
 /// An operation on one lock.
@@ -56,22 +53,26 @@ pub enum LockAction {
         /// The client.
         #[n(0)]
         request: LockRequest,
-        /// Whether it is a waiter from now on, if another one holds the lock.
+        /// For how long it is a waiter from now on, if another one holds the lock.
         #[n(1)]
-        waits: bool,
+        wait: Duration,
     },
-    /// Restarts the TTL of the holder with this token.
+    /// Restarts the TTL of the holder.
     #[n(1)]
-    Renew(#[n(0)] u64),
+    Renew {
+        /// Its token.
+        #[n(0)]
+        token: u64,
+        /// Its TTL from now on, if that is longer.
+        #[n(1)]
+        ttl: Option<Duration>,
+    },
     /// Removes the holder with this token.
     #[n(2)]
     Release(#[n(0)] u64),
     /// Removes the holder or waiter with this id.
     #[n(3)]
     Leave(#[n(0)] String),
-    /// Undoes the acquisition of the RPC with this nonce, whose client is not told that it holds the lock.
-    #[n(4)]
-    Abandon(#[n(0)] u64),
 }
 
 fn check_holder(holder: &str) -> Result<(), CommandError> {
@@ -81,10 +82,25 @@ fn check_holder(holder: &str) -> Result<(), CommandError> {
     }
 }
 
+fn check_ttl(ttl: Duration) -> Result<(), CommandError> {
+    match limits::LOCK_TTL.contains(&ttl) {
+        true => Ok(()),
+        false => Err(CommandError::Field("a lock's `ttl` must be between 1 s and 24 h")),
+    }
+}
+
 impl LockRequest {
+    /// Whether a lock in this state gives the client all that it has asked for.
+    pub fn is_granted(&self, status: &LockStatus) -> bool {
+        status.holder == self.holder && status.ttl >= self.ttl
+    }
+
     fn validate(&self) -> Result<(), CommandError> {
-        if !limits::LOCK_TTL.contains(&self.ttl) {
-            return Err(CommandError::Field("a lock's `ttl` must be between 1 s and 24 h"));
+        check_ttl(self.ttl)?;
+        if self.ttl > limits::LOCK_FIRST_TTL {
+            return Err(CommandError::Field(
+                "the `ttl` of an acquisition is at most 15 s: acquire the lock without it, then renew it with the longer `ttl`",
+            ));
         }
         if self.value.len() > limits::LOCK_VALUE_BYTES {
             return Err(CommandError::Field(
@@ -102,7 +118,7 @@ impl LockOperation {
             + match &self.action {
                 LockAction::Acquire { request, .. } => request.holder.len() + request.value.len(),
                 LockAction::Leave(holder) => holder.len(),
-                LockAction::Renew(_) | LockAction::Release(_) | LockAction::Abandon(_) => 0,
+                LockAction::Renew { .. } | LockAction::Release(_) => 0,
             }
     }
 
@@ -111,7 +127,8 @@ impl LockOperation {
         match &self.action {
             LockAction::Acquire { request, .. } => request.validate(),
             LockAction::Leave(holder) => check_holder(holder),
-            LockAction::Renew(_) | LockAction::Release(_) | LockAction::Abandon(_) => Ok(()),
+            LockAction::Renew { ttl, .. } => ttl.map_or(Ok(()), check_ttl),
+            LockAction::Release(_) => Ok(()),
         }
     }
 }

@@ -2,6 +2,9 @@
 //!
 //! A lock is a queue of contenders, of which the first holds it. Each has a TTL in log time, which a handover does not
 //! restart, as with etcd's leases: so a client always knows a time before which its TTL did not begin.
+//!
+//! A member cannot know whether its response has arrived, so it never releases a lock for a client (docs: decisions/0330). Two bounds
+//! limit the harm of a client that has left: a waiter ends with its own timeout, and only a renewal grants a long TTL.
 
 mod apply;
 mod changes;
@@ -24,21 +27,27 @@ use minicbor::{Decode, Encode};
 /// A holder or a waiter.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 struct Contender {
-    /// Its first request, with the nonce of its last.
+    /// Its first request, with the longest TTL that it has asked for.
     #[n(0)]
     request: LockRequest,
     #[cbor(n(1), with = "crate::encoding::shared")]
     owner: Owner,
     #[n(2)]
     expires_at: Duration,
-    /// Whether it has had several RPCs, including renewals. One may then have reported the acquisition that another abandons.
+    /// When its client stops waiting; `None` for the holder.
     #[n(3)]
-    has_other_requests: bool,
+    waits_until: Option<Duration>,
 }
 
 impl Contender {
     fn renew(&mut self, now: Duration) {
         self.expires_at = log_time_after(now, self.request.ttl);
+    }
+
+    /// When it is removed, unless another request comes first.
+    fn end(&self) -> Duration {
+        inject!(WaiterOutlivesItsTimeout, return self.expires_at);
+        self.waits_until.map_or(self.expires_at, |timeout| timeout.min(self.expires_at))
     }
 }
 
@@ -54,7 +63,7 @@ struct Lock {
 
 impl Lock {
     fn next_expiry(&self) -> Option<Duration> {
-        self.contenders.iter().map(|contender| contender.expires_at).min()
+        self.contenders.iter().map(Contender::end).min()
     }
 
     fn status(&self) -> LockStatus {
@@ -91,12 +100,6 @@ impl Locks {
     /// The current token of a lock; `None` if it is free.
     pub fn token(&self, name: &str) -> Option<u64> {
         self.by_name.get(name).map(|lock| lock.token)
-    }
-
-    /// Whether the lock is held under `token`, and the holder's last acquisition had `nonce`. No other request can then abandon it.
-    pub fn is_held_by_request(&self, name: &str, token: u64, nonce: u64) -> bool {
-        let Some(lock) = self.by_name.get(name) else { return false };
-        lock.token == token && lock.contenders.first().is_some_and(|holder| holder.request.nonce == nonce)
     }
 
     /// The names of the held locks that begin with `prefix` and sort after `after`, in order.

@@ -7,6 +7,9 @@
 //! Groups take turns, as in start-time fair queueing (Goyal, Vin and Cheng, SIGCOMM 1996). A record gets the turn after its group's last
 //! one, but at least the turn after the queue's current one. With `max_per_group` 3, `a1 a2 a3` get the turns 1, 2 and 3, and `b1`
 //! gets 1, so it is leased second.
+//!
+//! A job without a group is a group of its own. A job that fails or snoozes gets a new turn, so it waits behind the jobs of the
+//! current one, and no job starves.
 
 use super::command::{Scan, Segment};
 use super::filter::{Backlog, Cursor, Match};
@@ -14,7 +17,7 @@ use super::job::Job;
 use super::pool::RecordLimit;
 use super::queue::{Expedited, Queue};
 use crate::appends::{ConflictWindow, Undecided};
-use crate::query::TermHash;
+use crate::query::{TermHash, TermHasher};
 use crate::types::Index;
 use alloc::vec::Vec;
 use core::ops::Bound;
@@ -25,6 +28,7 @@ pub(crate) struct LogEnd<'a> {
     /// See [`SystemState::due_end`](crate::state_machine::SystemState::due_end).
     pub(crate) end: Cursor,
     pub(crate) conflicts: &'a ConflictWindow,
+    pub(crate) hasher: TermHasher,
 }
 
 impl Queue {
@@ -66,9 +70,6 @@ impl Queue {
     /// The turn of a job that becomes ready in this group.
     pub(super) fn next_turn(&self, group: Option<TermHash>) -> u64 {
         inject!(GroupKeepsItsTurn, return 0);
-        if self.config.order_by.is_empty() {
-            return 0;
-        }
         let last_of_group = group.and_then(|group| self.jobs.last_ready_turn(group));
         self.turn.max(last_of_group.unwrap_or(0)).saturating_add(1)
     }

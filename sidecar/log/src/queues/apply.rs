@@ -2,6 +2,7 @@
 
 use super::Queues;
 use super::admission::LogEnd;
+use super::claim_ids::ClaimStatus;
 use super::command::{QueueAction, QueueOperation, QueueUpdate, Seek, Withdrawal};
 use super::config::QueueConfig;
 use super::filter::{Cursor, Match};
@@ -22,6 +23,14 @@ fn share_percent(queue: &Queue, context: &Context) -> u8 {
     }
 }
 
+/// Whether a queue has got no job, as far as apply can tell, since a member found none up to `checked`.
+fn is_still_empty(queue: &Queue, revision: u64, checked: Index) -> bool {
+    queue.revision == revision
+        && queue.last_required <= checked
+        && queue.jobs.records().len() == queue.jobs.cancelled()
+        && queue.dead_letters.is_empty()
+}
+
 impl Queues {
     pub(crate) fn apply(
         &mut self,
@@ -32,17 +41,32 @@ impl Queues {
         // Only a claim needs the limit here.
         let is_claim = matches!(action, QueueAction::Claim { .. });
         let limit = if is_claim { self.record_limit_of(&name) } else { RecordLimit(0) };
+        let used_id = match action {
+            QueueAction::Claim { id, .. } if self.claim_status(id) != ClaimStatus::Unused => id,
+            _ => None,
+        };
         Ok(match (action, self.by_name.get_mut(&name)) {
             (QueueAction::Create { config, after }, _) => {
                 QueueReply::Created(self.create(name, config, after, context)?)
             }
-            (QueueAction::Delete, _) => QueueReply::Count(self.by_name.remove(&name).is_some().into()),
+            (QueueAction::Delete, _) => QueueReply::Count(self.remove(&name, log.hasher).into()),
             (_, None) => return Err(ApplyError::NoSuchQueue { name }),
-            (QueueAction::Claim { max, scan, worker }, Some(queue)) => {
+            (QueueAction::Claim { max, scan, worker, id }, Some(queue)) => {
                 queue.check_retained(context.min_reader_position)?;
                 queue.admit(&scan, log, limit);
-                let leases = queue.lease(max, &worker, context.now, &mut self.last_token);
+                let leases = match used_id {
+                    Some(id) => queue.repeat_leases(id, context.now),
+                    None => queue.lease(max, &worker, id, context.now, &mut self.last_token),
+                };
+                if let Some(id) = id.filter(|_| !leases.is_empty()) {
+                    self.used_claims.insert(id);
+                }
                 QueueReply::Claimed(leases, queue.config.first_lease())
+            }
+            (QueueAction::CancelClaim(id), Some(_)) => QueueReply::Count(self.cancel_claim(id, context.now)),
+            (QueueAction::DeleteEmpty { revision, checked }, Some(queue)) => {
+                let is_empty = is_still_empty(queue, revision, checked);
+                QueueReply::Count((is_empty && self.remove(&name, log.hasher)).into())
             }
             (QueueAction::Backfill(backfill), Some(_)) => {
                 QueueReply::Count(self.backfill(&name, backfill, context).into())
@@ -87,6 +111,12 @@ impl Queues {
             (_, None) => Some(Err(ApplyError::NoSuchQueue { name: name.clone() })),
             (QueueAction::Claim { .. }, Some(queue)) => {
                 queue.check_retained(context.min_reader_position).err().map(Err)
+            }
+            (QueueAction::CancelClaim(id), Some(_)) => {
+                self.has_claim_ended(*id).then_some(Ok(QueueReply::Count(0)))
+            }
+            (QueueAction::DeleteEmpty { revision, checked }, Some(queue)) => {
+                (!is_still_empty(queue, *revision, *checked)).then_some(Ok(QueueReply::Count(0)))
             }
             (QueueAction::Backfill(backfill), Some(queue)) => {
                 (!self.can_backfill(queue, backfill, context)).then_some(Ok(QueueReply::Count(0)))
@@ -161,7 +191,9 @@ impl Queues {
             if (&current.query, &current.order_by) != (&config.query, &config.order_by) {
                 return Err(ApplyError::QueueExists { name: name.into() });
             }
-            return Ok(self.complete_config(name, config));
+            return Ok(
+                self.complete_config(name, QueueConfig { widening: current.widening.clone(), ..config })
+            );
         }
         let own = self.by_name.values().filter(|queue| queue.owner == context.owner()).count();
         if !context.admits(own + 1, self.by_name.len() - own, limits::QUEUES) {
@@ -209,7 +241,7 @@ impl Queues {
                 || matches!(update.seek, Some(Seek::After(_)))
                 || queue.filter.versions.len() < limits::QUEUE_QUERIES
                 || update.may_drop_query,
-            "a queue keeps 8 queries, and the oldest has unfinished jobs: finish or cancel them, and change `query` then",
+            "a queue keeps 8 queries, and the oldest has unfinished jobs: let them finish first, or cancel them, which drops their work",
         )?;
         Ok(Some(self.complete_config(name, update.config.clone())))
     }

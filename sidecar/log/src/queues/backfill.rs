@@ -88,10 +88,10 @@ impl JobFilter {
         for through in ends {
             let current = self.query_after(after);
             let is_missing = |wanted: &&QueryVersion| {
-                wanted.after <= after && !current.is_some_and(|current| includes(current, &wanted.query))
+                wanted.after <= after && !current.is_some_and(|current| current.includes(&wanted.query))
             };
             let missing = wanted.iter().filter(is_missing).map(|wanted| wanted.query.clone());
-            if let Some(query) = missing.reduce(|all, next| union(&all, &next)) {
+            if let Some(query) = missing.reduce(|all, next| all.union(&next)) {
                 return Some((Range { after, through }, query));
             }
             after = through;
@@ -108,7 +108,7 @@ impl JobFilter {
         let mut versions: Vec<QueryVersion> = Vec::new();
         for after in starts {
             let query = match (self.query_after(after), range.contains(after.next())) {
-                (Some(current), true) => union(current, added),
+                (Some(current), true) => current.union(added),
                 (Some(current), false) => current.clone(),
                 (None, true) => added.clone(),
                 (None, false) => no_jobs.clone(),
@@ -124,41 +124,4 @@ impl JobFilter {
         versions.dedup_by(|next, previous| next.query == previous.query);
         JobFilter { versions, ..self.clone() }
     }
-}
-
-/// Whether `outer` matches every entry that `inner` matches.
-fn includes(outer: &Query, inner: &Query) -> bool {
-    if outer.matches_all() || inner.matches_all() {
-        return outer.matches_all();
-    }
-    inner.items.iter().all(|item| {
-        let candidates =
-            || outer.items.iter().filter(|other| other.tags.iter().all(|tag| item.tags.contains(tag)));
-        let has_each_type =
-            item.types.iter().all(|name| candidates().any(|other| other.types.contains(name)));
-        candidates().any(|other| other.types.is_empty()) || (!item.types.is_empty() && has_each_type)
-    })
-}
-
-/// The query that matches the entries of both. Items with the same tags become one.
-fn union(one: &Query, other: &Query) -> Query {
-    if includes(one, other) {
-        return one.clone();
-    }
-    if includes(other, one) {
-        return other.clone();
-    }
-    let mut items = one.items.clone();
-    for added in &other.items {
-        match items.iter_mut().find(|item| item.tags == added.tags) {
-            Some(item) if item.types.is_empty() || added.types.is_empty() => item.types.clear(),
-            Some(item) => {
-                item.types.extend_from_slice(&added.types);
-                item.types.sort_unstable();
-                item.types.dedup();
-            }
-            None => items.push(added.clone()),
-        }
-    }
-    Query { items }
 }

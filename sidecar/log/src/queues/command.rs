@@ -2,6 +2,7 @@
 
 use super::config::{LEASE_RULE, QueueConfig, require};
 use super::filter::{Cursor, Match, QueryVersion};
+use super::job::ClaimId;
 use crate::query::TermHash;
 use crate::settings::Settings;
 use crate::state_machine::{CommandError, Receipt};
@@ -259,6 +260,9 @@ pub enum QueueAction {
         /// The name of the worker, at most [`limits::WORKER_BYTES`]; may be empty.
         #[n(2)]
         worker: String,
+        /// The id by which retries are recognized, if the client gave one.
+        #[n(3)]
+        id: Option<ClaimId>,
     },
     /// Settles the jobs whose receipts are valid.
     #[n(6)]
@@ -269,6 +273,19 @@ pub enum QueueAction {
     /// Removes these dead letters, or all if `None`.
     #[n(8)]
     Discard(#[n(0)] Option<Vec<Index>>),
+    /// Releases the jobs of a claim, in whichever queue they are, and lets it lease no others.
+    #[n(9)]
+    CancelClaim(#[n(0)] ClaimId),
+    /// Deletes a queue in which a member has found no job. The reply is a count of 0 if that may have changed.
+    #[n(10)]
+    DeleteEmpty {
+        /// The [`revision`](super::queue::Queue::revision) that the member saw.
+        #[n(0)]
+        revision: u64,
+        /// The end of its search.
+        #[n(1)]
+        checked: Index,
+    },
 }
 
 fn check_receipts(receipts: &[Receipt]) -> Result<(), CommandError> {
@@ -374,6 +391,8 @@ impl QueueOperation {
             | QueueAction::Update(_)
             | QueueAction::Jobs { .. }
             | QueueAction::Delete
+            | QueueAction::DeleteEmpty { .. }
+            | QueueAction::CancelClaim(_)
             | QueueAction::Claim { .. }
             | QueueAction::Settle(..)
             | QueueAction::Requeue(_)
@@ -388,10 +407,12 @@ impl QueueOperation {
         self.name.len()
             + match &self.action {
                 QueueAction::Create { config, .. } | QueueAction::Update(QueueUpdate { config, .. }) => {
-                    512 + config.dead_letter_type.len() + config.query.size() + 5 * config.query.term_count()
+                    let queries = config.widening.iter().map(|added| &added.query).chain([&config.query]);
+                    512 + config.dead_letter_type.len()
+                        + queries.map(|query| query.size() + 5 * query.term_count()).sum::<usize>()
                 }
                 QueueAction::Backfill(backfill) => backfill.size(),
-                QueueAction::Delete => 0,
+                QueueAction::Delete | QueueAction::DeleteEmpty { .. } | QueueAction::CancelClaim(_) => 0,
                 QueueAction::Claim { scan, worker, .. } => {
                     let in_groups: usize =
                         scan.groups.values().map(|segment| segment.matches.len().max(1)).sum();
@@ -418,8 +439,8 @@ impl QueueOperation {
             }
             QueueAction::Jobs { indexes, .. } => check_indexes(indexes),
             QueueAction::Backfill(backfill) => backfill.validate(),
-            QueueAction::Delete => Ok(()),
-            QueueAction::Claim { max, scan, worker } => {
+            QueueAction::Delete | QueueAction::DeleteEmpty { .. } | QueueAction::CancelClaim(_) => Ok(()),
+            QueueAction::Claim { max, scan, worker, .. } => {
                 require(worker.len() <= limits::WORKER_BYTES, "`worker` has at most 64 bytes")?;
                 require(*max as usize <= limits::JOBS_PER_REQUEST, "claim at most 1,000 jobs at once")?;
                 scan.validate()

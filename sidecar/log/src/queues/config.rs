@@ -1,5 +1,6 @@
 //! The configuration of a queue.
 
+use super::filter::QueryVersion;
 use super::grant_version::GrantVersion;
 use crate::entry::Entry;
 use crate::limits;
@@ -7,6 +8,7 @@ use crate::query::Query;
 use crate::settings::nanos;
 use crate::state_machine::CommandError;
 use crate::types::Index;
+use alloc::boxed::Box;
 use alloc::string::String;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
@@ -78,6 +80,9 @@ pub struct QueueConfig {
     /// The newest version of the owner's grant that a member has loaded, if the query depends on it.
     #[n(16)]
     pub grant_version: Option<GrantVersion>,
+    /// What a creation has added to the query, until the queue has all of its earlier matches (docs: decisions/0331).
+    #[n(17)]
+    pub widening: Option<Box<QueryVersion>>,
 }
 
 impl QueueConfig {
@@ -101,6 +106,7 @@ impl QueueConfig {
             runs_redacted: false,
             needs_grant: false,
             grant_version: None,
+            widening: None,
         }
     }
 
@@ -135,7 +141,16 @@ impl QueueConfig {
         jitter(job, attempts, self.longest_delay(attempts).min(self.lease))
     }
 
+    /// The query once its widening has been applied.
+    pub fn widened_query(&self) -> Query {
+        self.widening.as_ref().map_or_else(|| self.query.clone(), |added| self.query.union(&added.query))
+    }
+
     pub(super) fn validate(&self) -> Result<(), CommandError> {
+        if let Some(added) = &self.widening {
+            QueueConfig::new(added.query.clone()).validate()?;
+            QueueConfig { query: self.widened_query(), widening: None, ..self.clone() }.validate()?;
+        }
         self.query.check_shape()?;
         let is_quota = |quota: u32| (1..=limits::QUEUE_RECORDS).contains(&(quota as usize));
         let delays = Duration::from_millis(1)..=limits::QUEUE_DELAY;

@@ -75,7 +75,9 @@ impl Queue {
 
     fn cancel(&mut self, index: Index) {
         self.cancelled += 1;
-        self.record_outcome(index, Exception::Cancelled);
+        // A dead letter has ended already, and its removal does not change how.
+        let is_dead = self.dead_letters.contains_key(&index);
+        self.record_outcome(index, if is_dead { Exception::CancelledDead } else { Exception::Cancelled });
         self.expedited.remove(&index);
         let Some(job) = self.take(index) else { return };
         // Its worker may still be running. Where the queue promises that jobs do not overlap, the record stays until the lease ends.

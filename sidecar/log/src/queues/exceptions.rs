@@ -12,6 +12,9 @@ pub(super) enum Exception {
     Discarded,
     #[n(1)]
     Cancelled,
+    /// A dead letter that was cancelled by its index, or with its stream.
+    #[n(2)]
+    CancelledDead,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]

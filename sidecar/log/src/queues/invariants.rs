@@ -26,6 +26,7 @@ impl Queues {
     /// `end` is the log's [`due_end`](crate::state_machine::SystemState::due_end).
     pub(crate) fn check_invariants(&self, end: Cursor) -> Result<(), Violation> {
         ensure_le!(PART, self.by_name.len(), limits::QUEUES);
+        ensure_le!(PART, self.deleted.len(), limits::DELETED_QUERIES);
         let pooled = |queue: &Queue| {
             (queue.jobs.records().len() + queue.dead_letters.len())
                 .saturating_sub(limits::QUEUE_GUARANTEED_RECORDS)
@@ -79,6 +80,7 @@ impl Queue {
         let mut leased_by_group = BTreeMap::new();
         for (index, job) in self.jobs.records() {
             if !job.is_leased() {
+                ensure!(PART, job.claim.is_none(), "job {index} has no lease, but a claim would return it");
                 ensure!(PART, !job.is_cancelled, "job {index} is cancelled, and would run again");
                 continue;
             }

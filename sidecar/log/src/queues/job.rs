@@ -7,6 +7,11 @@ use alloc::string::String;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
 
+/// Identifies a claim and its retries: a hash of the client's grant and of the id that the client chose.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(transparent)]
+pub struct ClaimId(#[n(0)] pub u64);
+
 /// What a job waits for. Times are in log time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
@@ -50,7 +55,7 @@ pub struct Job {
     /// group nor `max_leased` lets another job overlap with it.
     #[cbor(n(6), skip_if = "is_default")]
     pub is_cancelled: bool,
-    /// Available jobs are leased by turn, and then by index. It is 0 in a queue without groups.
+    /// Available jobs are leased by turn, and then by index.
     #[cbor(n(7), skip_if = "is_default")]
     pub(super) turn: u64,
     /// Whether it is a timer that runs early. A marker hides it from scans, so this record is all that the queue has of it.
@@ -65,6 +70,12 @@ pub struct Job {
     /// The error of its last failed attempt; may be empty.
     #[cbor(n(11), skip_if = "is_default")]
     pub error: String,
+    /// The claim that has leased it, while its worker may not have received it.
+    #[n(12)]
+    pub(super) claim: Option<ClaimId>,
+    /// Whether it has come back from a worker unfinished.
+    #[cbor(n(13), skip_if = "is_default")]
+    pub(super) has_returned: bool,
 }
 
 impl Job {
@@ -82,6 +93,8 @@ impl Job {
             started: Duration::ZERO,
             worker: String::new(),
             error: String::new(),
+            claim: None,
+            has_returned: false,
         }
     }
 

@@ -1,9 +1,10 @@
 //! The table of a queue's unfinished jobs, with the indexes that find the next available one and the next timeout.
 
 use super::filter::Backlog;
-use super::job::{Job, JobState};
+use super::job::{ClaimId, Job, JobState};
 use crate::arithmetic::Minus;
 use crate::query::TermHash;
+use crate::state_machine::Receipt;
 use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;
@@ -50,21 +51,25 @@ impl Group {
 struct Candidates {
     /// Those that are no suspects, and the first suspect unless one is leased.
     available: BTreeSet<Rank>,
+    /// Those of `available` that have returned from a worker, and are no suspects.
+    returned: BTreeSet<Rank>,
     suspects: BTreeSet<Rank>,
     leased_suspects: usize,
 }
 
 impl Candidates {
-    fn insert(&mut self, rank: Rank, is_suspect: bool) {
-        if is_suspect {
+    fn insert(&mut self, rank: Rank, job: &Job) {
+        if job.is_suspect {
             self.update_suspects(|all| _ = all.suspects.insert(rank));
         } else {
             self.available.insert(rank);
+            self.returned.extend(job.has_returned.then_some(rank));
         }
     }
 
     fn remove(&mut self, rank: Rank) {
         self.available.remove(&rank);
+        self.returned.remove(&rank);
         self.update_suspects(|all| _ = all.suspects.remove(&rank));
     }
 
@@ -114,6 +119,9 @@ pub struct Jobs {
     deadlines: BTreeSet<(Duration, Index)>,
     #[cbor(skip)]
     groups: BTreeMap<TermHash, Group>,
+    /// The jobs that have a [`Job::claim`].
+    #[cbor(skip)]
+    by_claim: BTreeSet<(ClaimId, Index)>,
     #[cbor(skip)]
     leased: usize,
 }
@@ -140,8 +148,12 @@ impl Jobs {
 
     /// Number of jobs that are leased, or next in their groups. A group's further ready jobs do not count: retries and requeues can
     /// bring many at once, which would keep other groups from getting records.
+    ///
+    /// Nor do jobs that have returned. As many snoozing jobs as `max_in_flight` would otherwise stop the scan for good.
     pub(super) fn active(&self) -> usize {
-        self.leased + self.candidates.available.len()
+        let returned = self.candidates.returned.len();
+        inject!(ReturnedJobsStopScan, returned = 0);
+        self.leased + self.candidates.available.len() - returned
     }
 
     /// What counts against `max_in_flight`: the active jobs, and one for each group that is about to get a record.
@@ -153,6 +165,14 @@ impl Jobs {
     pub fn waits_for_group(&self, index: Index, job: &Job) -> bool {
         let Some(group) = job.group.and_then(|group| self.groups.get(&group)) else { return false };
         group.candidate.is_none_or(|(_, next)| next != index && group.followers == 0)
+    }
+
+    /// The leased jobs of a claim that its worker may not have received, with their receipts.
+    pub(super) fn of_claim(&self, id: ClaimId) -> impl Iterator<Item = (Receipt, &Job)> {
+        self.by_claim.range((id, Index(0))..=(id, Index(u64::MAX))).filter_map(|&(_, index)| {
+            let job = self.records.get(&index)?;
+            Some((Receipt { index, token: job.token? }, job))
+        })
     }
 
     /// Number of leased jobs.
@@ -265,6 +285,7 @@ impl Jobs {
     /// Adds a job that the table does not have.
     pub(super) fn insert(&mut self, index: Index, job: Job) {
         self.cancelled += usize::from(job.is_cancelled);
+        self.by_claim.extend(job.claim.map(|claim| (claim, index)));
         self.deadlines.extend(job.due().map(|due| (due, index)));
         self.leased += usize::from(job.is_leased());
         if job.is_suspect && job.is_leased() {
@@ -273,7 +294,7 @@ impl Jobs {
         let (group, is_leased) = (job.group, job.is_leased());
         let ready = (job.state == JobState::Ready).then_some((job.turn, index));
         if let (None, Some(rank)) = (group, ready) {
-            self.candidates.insert(rank, job.is_suspect);
+            self.candidates.insert(rank, &job);
         }
         self.records.insert(index, job);
         if let Some(term) = group {
@@ -296,6 +317,9 @@ impl Jobs {
         }
         self.leased -= usize::from(job.is_leased());
         self.cancelled -= usize::from(job.is_cancelled);
+        if let Some(claim) = job.claim {
+            self.by_claim.remove(&(claim, index));
+        }
         if let Some(term) = job.group {
             self.update_group(term, |group| {
                 group.jobs.remove(&index);
@@ -316,11 +340,12 @@ impl Jobs {
         self.followers -= core::mem::take(&mut group.followers);
         change(group);
         group.candidate = group.next_job(&self.records, self.max_per_group);
-        if let Some(rank @ (_, index)) = group.candidate {
-            let is_suspect = self.records.get(&index).is_some_and(|job| job.is_suspect);
-            self.candidates.insert(rank, is_suspect);
+        if let Some(rank @ (_, index)) = group.candidate
+            && let Some(job) = self.records.get(&index)
+        {
+            self.candidates.insert(rank, job);
             // A suspect may have to wait, and then its followers do too.
-            if !is_suspect {
+            if !job.is_suspect {
                 let free_slots = self.max_per_group.saturating_sub(group.leased);
                 group.followers = group.ready.len().min(free_slots).saturating_sub(1);
             }

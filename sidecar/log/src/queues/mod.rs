@@ -22,11 +22,13 @@
 mod admission;
 mod apply;
 mod backfill;
+mod claim_ids;
 mod command;
 mod config;
 mod control;
 mod exceptions;
 mod filter;
+mod finished;
 mod grant_version;
 mod invariants;
 mod job;
@@ -34,35 +36,41 @@ mod jobs;
 mod outcomes;
 mod pool;
 mod positions;
+mod query_sets;
 mod queue;
 mod resolve;
 mod withdrawals;
 
 pub use resolve::{
-    ClaimDemand, ClaimStep, DeathScan, JobPage, JobSearch, Lookahead, Markers, Postings, QueueProgress,
-    TimerPage, TimerSearch, all_timers, skip_timers,
+    ClaimDemand, ClaimStep, DEAD_LETTER_HEADER, DeathScan, JobPage, JobSearch, Lookahead, Markers, Postings,
+    QueueProgress, TimerPage, TimerSearch, all_timers, skip_timers,
 };
 
 pub use crate::entry::JobPosition;
 pub use crate::state_machine::{Lease, QueueReply, Receipt};
 pub(crate) use admission::LogEnd;
+pub use claim_ids::ClaimStatus;
 pub use command::{
     Acknowledgement, Backfill, JobAction, QueueAction, QueueOperation, QueueUpdate, Scan, Seek, Segment,
     Settlement, Withdrawal,
 };
 pub use config::QueueConfig;
 pub use filter::{Backlog, Cursor, JobFilter, Match, QueryVersion};
+pub use finished::FinishedJobs;
 pub use grant_version::{GrantFreshness, GrantVersion};
-pub use job::{Job, JobState};
+pub use job::{ClaimId, Job, JobState};
 pub use jobs::Jobs;
 pub use outcomes::JobOutcome;
 pub use pool::RecordLimit;
 pub use queue::{Expedited, Queue};
 
 use crate::arithmetic::log_time_after;
+use crate::encoding::is_default;
 use crate::history::Range;
+use crate::state_machine::ApplyError;
 use crate::types::Index;
 use alloc::collections::BTreeMap;
+use alloc::collections::VecDeque;
 use alloc::string::String;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
@@ -76,6 +84,11 @@ pub struct Queues {
     /// valid in its successor.
     #[n(1)]
     last_token: u64,
+    #[cbor(n(2), skip_if = "is_default")]
+    used_claims: claim_ids::UsedClaims,
+    /// What deleted queues had finished, oldest first.
+    #[cbor(n(3), skip_if = "is_default")]
+    deleted: VecDeque<FinishedJobs>,
 }
 
 impl Queues {
@@ -96,13 +109,27 @@ impl Queues {
     }
 
     pub(crate) fn rebuild_indexes(&mut self) {
+        self.used_claims.rebuild_index();
         for queue in self.by_name.values_mut() {
             queue.jobs = queue.rebuilt_jobs();
         }
     }
 
-    pub(crate) fn remove(&mut self, name: &str) {
-        self.by_name.remove(name);
+    /// Fails unless these queues exist.
+    pub(crate) fn check_required(&self, names: &[String]) -> Result<(), ApplyError> {
+        match names.iter().find(|name| !self.by_name.contains_key(*name)) {
+            Some(name) => Err(ApplyError::NoSuchQueue { name: name.clone() }),
+            None => Ok(()),
+        }
+    }
+
+    /// Notes that the append at `index` relies on these queues.
+    pub(crate) fn note_required(&mut self, names: &[String], index: Index) {
+        for name in names {
+            if let Some(queue) = self.by_name.get_mut(name) {
+                queue.last_required = index;
+            }
+        }
     }
 
     /// Forgets the dead letters that have exceeded their grant's retention hold, so that the rest of the queue continues.
@@ -169,7 +196,7 @@ impl Queues {
                     job.error.clear();
                     if job.token.is_some() && !job.is_cancelled {
                         self.last_token += 1;
-                        job.token = Some(self.last_token);
+                        (job.token, job.claim) = (Some(self.last_token), None);
                         job.attempts = job.attempts.saturating_sub(job.is_leased().into());
                     }
                     queue.jobs.insert(index, job);
@@ -185,7 +212,12 @@ impl Queues {
     /// Makes the leased jobs available again, without counting their attempts: no worker can settle them any more.
     pub(crate) fn release_leases(&mut self) {
         for queue in self.by_name.values_mut() {
-            queue.refund_leased_jobs(|job, _| Job { state: JobState::Ready, token: None, ..job });
+            queue.refund_leased_jobs(|job, _| Job {
+                state: JobState::Ready,
+                token: None,
+                claim: None,
+                ..job
+            });
             queue.drop_cancelled_records();
         }
     }

@@ -13,7 +13,7 @@ use crate::types::Index;
 pub enum JobOutcome {
     /// A worker has acknowledged it.
     Done,
-    /// It is a dead letter, or was discarded as one.
+    /// It is a dead letter, or was removed as one.
     Dead,
     /// It was cancelled.
     Cancelled,
@@ -39,7 +39,7 @@ impl Queue {
         let is_complete = index >= self.outcomes_from();
         Some(match self.outcomes.records.get(&index) {
             Some(Exception::Cancelled) => JobOutcome::Cancelled,
-            Some(Exception::Discarded) => JobOutcome::Dead,
+            Some(Exception::Discarded | Exception::CancelledDead) => JobOutcome::Dead,
             None if is_complete && is_job => JobOutcome::Done,
             None => JobOutcome::Unknown,
         })
@@ -47,7 +47,7 @@ impl Queue {
 
     /// Whether the queue remembers that the job was cancelled.
     pub fn was_cancelled(&self, index: Index) -> bool {
-        self.outcomes.records.get(&index) == Some(&Exception::Cancelled)
+        matches!(self.outcomes.records.get(&index), Some(Exception::Cancelled | Exception::CancelledDead))
     }
 
     pub(super) fn record_outcome(&mut self, index: Index, exception: Exception) {

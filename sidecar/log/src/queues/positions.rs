@@ -44,7 +44,8 @@ impl Queue {
     pub(super) fn check_seek(&self, update: &QueueUpdate, context: &Context) -> Result<(), ApplyError> {
         let changes_groups = update.config.order_by != self.config.order_by;
         let Some(Seek::After(after)) = update.seek else {
-            let rule = "`order_by` changes only with a seek: pause the queue, and update it with both `order_by` and `after`";
+            let rule = "`order_by` changes only with a seek: pause the queue, and update it with both `order_by` and \
+                        `after`. That drops its jobs up to `after`, and repeats the finished ones after it";
             return Ok(require(!changes_groups, rule)?);
         };
         // Nothing runs between a seek and its retry, so the retry repeats no job.
@@ -61,7 +62,7 @@ impl Queue {
                 .any(|(index, job)| job.is_expedited && *index > after);
         require(
             !changes_groups || !has_expedited,
-            "`order_by` cannot change while scheduled jobs that were retried early are unfinished: finish or cancel them",
+            "`order_by` cannot change while scheduled jobs that were retried early are unfinished: let them finish, or cancel them, which drops their work",
         )?;
         if !self.unreported_deaths.is_empty() {
             return Err(ApplyError::Recheck);

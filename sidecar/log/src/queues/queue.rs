@@ -4,7 +4,7 @@ use super::command::Settlement;
 use super::config::QueueConfig;
 use super::exceptions::{Exception, Outcomes};
 use super::filter::{Backlog, Cursor, JobFilter, Match, QueryVersion};
-use super::job::{Job, JobState};
+use super::job::{ClaimId, Job, JobState};
 use super::jobs::Jobs;
 use crate::arithmetic::log_time_after;
 use crate::history::Range;
@@ -126,6 +126,12 @@ pub struct Queue {
     /// The group that has last taken jobs from its backlog.
     #[n(21)]
     pub(crate) last_refilled: TermHash,
+    /// The highest index of an acknowledged job; 0 if there is none.
+    #[n(22)]
+    pub(super) last_acknowledged: Index,
+    /// The first index of the last append that has required this queue; 0 if there is none.
+    #[n(23)]
+    pub(super) last_required: Index,
 }
 
 impl Queue {
@@ -160,6 +166,8 @@ impl Queue {
             scan_epoch: id,
             turn: 0,
             last_refilled: TermHash(u64::MAX),
+            last_acknowledged: Index(0),
+            last_required: Index(0),
         }
     }
 
@@ -287,6 +295,7 @@ impl Queue {
         &mut self,
         max: u32,
         worker: &str,
+        claim: Option<ClaimId>,
         now: Duration,
         last_token: &mut u64,
     ) -> Vec<Lease> {
@@ -305,7 +314,15 @@ impl Queue {
             let (attempts, token) = (job.attempts.saturating_add(1), *last_token);
             let state = JobState::Leased(log_time_after(now, self.config.first_lease()));
             self.turn = self.turn.max(job.turn);
-            let job = Job { attempts, token: Some(token), state, started: now, worker: worker.into(), ..job };
+            let job = Job {
+                attempts,
+                token: Some(token),
+                state,
+                started: now,
+                worker: worker.into(),
+                claim,
+                ..job
+            };
             self.jobs.insert(index, job);
             self.throttle.record_lease(self.config.millirate, now);
             leases.push(Lease { receipt: Receipt { index, token }, attempt: attempts });
@@ -339,6 +356,7 @@ impl Queue {
 
     /// Ends an attempt whose lease ran out at `end`. The job has been taken out of the table.
     fn expire_lease(&mut self, index: Index, mut job: Job, end: Duration) {
+        (job.claim, job.has_returned) = (None, true);
         if end >= self.attempt_deadline(&job) {
             // With a valid receipt, the worker could release the job and get the attempt back, so the job would run forever.
             job.token = None;
@@ -454,14 +472,28 @@ impl Queue {
         job.is_suspect &= job.is_leased();
         // Only an extension keeps the receipt valid.
         let token = job.token.take();
-        // Jobs that fail or snooze again and again must not starve other groups. A released job has not had its turn.
-        let turn = self.next_turn(None);
+        // The worker has received the job, so a retry of its claim can only be a delayed copy.
+        let claim = None;
+        inject!(
+            ExtendedJobDeliveredAgain,
+            claim = job.claim.filter(|_| matches!(settlement, Settlement::Extend(_)))
+        );
+        job.claim = claim;
+        // Jobs that come back again and again must not starve the others.
+        let (turn, has_returned_before) = (self.next_turn(None), job.has_returned);
+        inject!(ReleasedJobKeepsItsTurn, has_returned_before = false);
+        job.has_returned |= !matches!(settlement, Settlement::Extend(_));
         match settlement {
-            Settlement::Ack => self.acknowledged += 1,
+            Settlement::Ack => {
+                self.acknowledged += 1;
+                self.last_acknowledged = self.last_acknowledged.max(index);
+            }
             Settlement::Release => {
+                // A worker that stops gives back jobs that it has not started, so a job keeps its place once.
+                let turn = if has_returned_before { turn } else { job.turn };
                 // A demotion may have refunded this attempt already.
                 let attempts = job.attempts.saturating_sub(1);
-                self.jobs.insert(index, Job { attempts, state: JobState::Ready, ..job });
+                self.jobs.insert(index, Job { attempts, turn, state: JobState::Ready, ..job });
             }
             Settlement::Snooze(delay) => {
                 let attempts = job.attempts.saturating_sub(1);
@@ -494,7 +526,10 @@ impl Queue {
         let count = taken.len() as u32;
         for (index, job) in taken {
             let turn = self.next_turn(job.group);
-            self.jobs.insert(index, Job { attempts: 0, turn, token: None, is_suspect: false, ..job });
+            self.jobs.insert(
+                index,
+                Job { attempts: 0, turn, token: None, is_suspect: false, has_returned: false, ..job },
+            );
         }
         count
     }

@@ -301,7 +301,7 @@ impl SystemState {
                 self.locks.remove_owner(&Some(grant.clone()));
                 holdings.schedules.iter().for_each(|name| self.schedules.remove(name));
                 holdings.consumers.iter().for_each(|name| self.consumers.remove(name));
-                holdings.queues.iter().for_each(|name| self.queues.remove(name));
+                holdings.queues.iter().for_each(|name| _ = self.queues.remove(name, self.hasher));
                 for name in &holdings.checkpoints {
                     self.checkpoints.remove(name);
                 }

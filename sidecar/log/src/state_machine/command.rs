@@ -355,7 +355,7 @@ impl Operation {
                 state.schedules.apply(*operation, &state.context(share), state.due_clock)
             }
             Operation::Queue(operation) => {
-                let log = LogEnd { end: state.due_end(), conflicts: &state.conflicts };
+                let log = LogEnd { hasher: state.hasher, end: state.due_end(), conflicts: &state.conflicts };
                 state.queues.apply(*operation, &state.context(share), log).map(Reply::Queue)
             }
         }

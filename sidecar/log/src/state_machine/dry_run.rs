@@ -78,6 +78,7 @@ impl SystemState {
             || self.check_fence(fence).is_err()
             || append.withdrawal().is_some_and(|withdrawal| self.check_withdrawal(withdrawal).is_err())
             || match self.find_rejection(append) {
+                Err(ApplyError::NoSuchQueue { .. }) => true,
                 Ok(None) | Err(_) => false,
                 Ok(Some(Outcome::BeyondTail { .. })) => {
                     append.conditions().any(|condition| is_beyond_tail(condition.after))

@@ -178,13 +178,14 @@ pub enum ApplyError {
     },
     /// The maximum number of consumers is registered.
     #[error(
-        "a log has at most {} consumers, and a grant its quota.rowsPercent of them: remove one first",
+        "a log has at most {} consumers, and a grant its quota.rowsPercent of them: delete an unused one, which loses its position",
         limits::CONSUMERS
     )]
     TooManyConsumers,
     /// The names of checkpoints, or the grant's share of them, are used up.
     #[error(
-        "the {} names of checkpoints, or this grant's share of them, are in use: delete one, or raise quota.rowsPercent",
+        "the {} names of checkpoints, or this grant's share of them, are in use: raise quota.rowsPercent, or delete an \
+         unused one, which loses its state",
         limits::CHECKPOINT_NAMES
     )]
     TooManyCheckpoints,
@@ -219,14 +220,18 @@ pub enum ApplyError {
         name: String,
     },
     /// A queue with this name has a configuration that cannot be changed to the requested one.
-    #[error("the queue {name:?} exists with another query or order: use another name, or delete it first")]
+    #[error(
+        "the queue {name:?} exists with another `order_by`: create it with the one that it has. To change that, pause it, and \
+         update it with `order_by` and `after`: that drops its jobs up to `after`, and repeats the finished ones after it"
+    )]
     QueueExists {
         /// Its name.
         name: String,
     },
     /// The queues would exceed their number.
     #[error(
-        "a log has at most {} queues, and a grant has its quota.rowsPercent of them: delete an unused queue",
+        "a log has at most {} queues, and a grant has its quota.rowsPercent of them: delete an unused queue, which drops its \
+         unfinished jobs",
         limits::QUEUES
     )]
     TooManyQueues,
@@ -369,7 +374,7 @@ pub enum CommandError {
     Query(#[from] QueryError),
     /// Searching the tag index for the condition would take too long.
     #[error(
-        "the condition is too expensive to check: read with its query first and pass `through` as `after`, or give each \
+        "the condition is too expensive to check: read with its query first and pass that read's `position`, or give each \
          item a rarer tag"
     )]
     ConditionTooExpensive,

@@ -75,7 +75,12 @@ impl Log {
                     lookahead.record(&progress, search, JobPage { jobs: jobs.collect(), through });
                 }
                 ClaimStep::Propose(scan) => {
-                    return self.in_flight.push(QueueAction::Claim { max: 2, scan, worker: String::new() });
+                    return self.in_flight.push(QueueAction::Claim {
+                        max: 2,
+                        scan,
+                        worker: String::new(),
+                        id: None,
+                    });
                 }
                 ClaimStep::NoJob => return,
             }

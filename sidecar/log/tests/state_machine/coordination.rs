@@ -8,15 +8,11 @@ use synod_log::value::GrantOperation;
 use synod_log::{Time, limits};
 
 pub(super) fn acquire(name: usize, holder: usize) -> Operation {
-    let request = LockRequest {
-        holder: holder.to_string(),
-        value: Bytes::new(),
-        ttl: Duration::from_secs(1),
-        nonce: 0,
-    };
+    let request =
+        LockRequest { holder: holder.to_string(), value: Bytes::new(), ttl: Duration::from_secs(1) };
     Operation::Lock(Box::new(LockOperation {
         name: name.to_string(),
-        action: LockAction::Acquire { request, waits: true },
+        action: LockAction::Acquire { request, wait: Duration::from_secs(60) },
     }))
 }
 

@@ -145,8 +145,12 @@ fn hold_on_a_due_timer_runs_and_is_reported() {
     run(&mut state, tagged(&[])).unwrap();
     let mut scan = Scan::new(state.queues().all()["a/jobs"].id, Index(0), Index(2), Vec::new());
     let advance = |state: &mut SystemState, scan| {
-        super::queues::act(state, "a/jobs", QueueAction::Claim { max: 0, scan, worker: String::new() })
-            .unwrap();
+        super::queues::act(
+            state,
+            "a/jobs",
+            QueueAction::Claim { max: 0, scan, worker: String::new(), id: None },
+        )
+        .unwrap();
         (state.holdings()[&name("a")].retention_hold, state.next_wakeup().is_some())
     };
     assert_eq!(advance(&mut state, scan.clone()), (None, true));

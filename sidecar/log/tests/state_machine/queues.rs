@@ -32,7 +32,7 @@ pub(super) fn claim(state: &mut SystemState, max: u32, bytes: u32) -> Vec<Receip
         .map(|index| Match { index: Index(index), jiffy: 0, group: None, bytes })
         .collect();
     let scan = Scan::new(state.queues().all()["jobs"].id, Index(0), state.last_index(), matches);
-    match act(state, "jobs", QueueAction::Claim { max, scan, worker: String::new() }) {
+    match act(state, "jobs", QueueAction::Claim { max, scan, worker: String::new(), id: None }) {
         Ok(QueueReply::Claimed(leases, _)) => leases.iter().map(|lease| lease.receipt).collect(),
         other => panic!("{other:?}"),
     }
@@ -223,7 +223,7 @@ fn blocked_group_takes_one_row() {
     let mut state = with_jobs(100, 2);
     let job = |index| Match { index: Index(index), jiffy: 0, group: Some(TermHash(index / 100)), bytes: 1 };
     let scan = Scan::new(1, Index(0), Index(100), (1..=100).map(job).collect());
-    act(&mut state, "jobs", QueueAction::Claim { max: 9, scan, worker: String::new() }).unwrap();
+    act(&mut state, "jobs", QueueAction::Claim { max: 9, scan, worker: String::new(), id: None }).unwrap();
     let jobs = &state.queues().all()["jobs"].jobs;
     assert_eq!((jobs.used_records(), jobs.leased(), jobs.blocked()), (2, 2, 98));
 }

@@ -38,7 +38,7 @@ fn claim(lab: &mut Lab) -> Receipt {
     on_queue(lab, QueueAction::Create { config, after: None });
     let matches = vec![Match { index: Index(1), jiffy: 0, group: None, bytes: 3 }];
     let scan = Scan::new(1, Index(0), Index(1), matches);
-    match on_queue(lab, QueueAction::Claim { max: 1, scan, worker: String::new() }) {
+    match on_queue(lab, QueueAction::Claim { max: 1, scan, worker: String::new(), id: None }) {
         Reply::Queue(QueueReply::Claimed(leases, _)) => leases[0].receipt,
         other => panic!("{other:?}"),
     }
@@ -117,8 +117,8 @@ fn a_lease_ends_within_its_bound() {
 #[test]
 fn a_lock_expires_within_its_bound() {
     let acquire = |lab: &mut Lab| {
-        let request = LockRequest { holder: "holder".into(), value: "".into(), ttl: SPAN, nonce: 0 };
-        let action = LockAction::Acquire { request, waits: false };
+        let request = LockRequest { holder: "holder".into(), value: "".into(), ttl: SPAN };
+        let action = LockAction::Acquire { request, wait: Duration::ZERO };
         run(lab, Operation::Lock(Box::new(LockOperation { name: "lock".into(), action })))
     };
     check(|_| {}, acquire, |state| state.locks().held() > 0, Duration::ZERO);

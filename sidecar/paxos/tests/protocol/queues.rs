@@ -20,7 +20,7 @@ fn a_lease_outlasts_an_election_and_then_expires_in_an_idle_log() {
     let scan = Scan::new(1, Index(0), Index(1), matches);
     for (request, action) in [
         (2, QueueAction::Create { config, after: None }),
-        (3, QueueAction::Claim { max: 1, scan, worker: String::new() }),
+        (3, QueueAction::Claim { max: 1, scan, worker: String::new(), id: None }),
     ] {
         lab.submit(1, request, Operation::Queue(Box::new(QueueOperation { name: "jobs".into(), action })));
     }

@@ -22,6 +22,8 @@ const (
 	// minLeaseSeconds is etcd's minimum with its default election timeout.
 	minLeaseSeconds = 2
 	expiryInterval  = 500 * time.Millisecond
+	// firstTTLSeconds is the longest TTL that a lock gets without a renewal.
+	firstTTLSeconds = 15
 )
 
 // leaseName names the lock of a lease, and also the stream of the transactions that have attached keys to it.
@@ -33,13 +35,19 @@ func (s *Server) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.L
 		return nil, s.unsupported("lease ids chosen by the client")
 	}
 	id, seconds := rand.Int64(), max(r.TTL, minLeaseSeconds)
-	request := &synodpb.AcquireLockRequest{Name: leaseName(id), Holder: leaseHolder, Ttl: &durationpb.Duration{Seconds: seconds}}
+	request := &synodpb.AcquireLockRequest{Name: leaseName(id), Holder: leaseHolder, Ttl: &durationpb.Duration{Seconds: min(seconds, firstTTLSeconds)}}
 	response, err := s.locks.AcquireLock(ctx, request)
 	if err != nil {
 		return nil, err
 	}
 	if !response.Acquired {
 		s.t.Errorf("a new lock was not acquired: %v", response)
+	}
+	if seconds > firstTTLSeconds {
+		renewal := &synodpb.RenewLockRequest{Name: request.Name, Token: response.GetLock().GetToken(), Ttl: &durationpb.Duration{Seconds: seconds}}
+		if _, err := s.locks.RenewLock(ctx, renewal); err != nil {
+			return nil, err
+		}
 	}
 	revision, err := s.currentRevision(ctx)
 	return &pb.LeaseGrantResponse{Header: header(revision), ID: id, TTL: seconds}, err

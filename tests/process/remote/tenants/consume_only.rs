@@ -15,7 +15,10 @@ async fn cancel_first_entry(tenant: &Tenant) {
         )
         .await
         .unwrap();
-    tenant.call::<()>("Queues/DeleteQueue", DeleteQueueRequest { name: name() }).await.unwrap();
+    tenant
+        .call::<()>("Queues/DeleteQueue", DeleteQueueRequest { name: name(), if_empty: false })
+        .await
+        .unwrap();
 }
 
 fn indexes(entries: &[Entry]) -> Vec<(u64, bool)> {

@@ -55,7 +55,7 @@ pub(super) async fn work(good: &Tenant) -> Outcome<()> {
     let results = [
         round.await,
         good.release(good.own("lock")).await,
-        good.call("Queues/DeleteQueue", DeleteQueueRequest { name: good.own("jobs") }).await,
+        good.call("Queues/DeleteQueue", DeleteQueueRequest { name: good.own("jobs"), if_empty: false }).await,
         good.call("Consumers/DeleteConsumer", DeleteConsumerRequest { name: good.own("view") }).await,
         good.call("Log/CloseSession", CloseSessionRequest { session }).await,
     ];
@@ -116,7 +116,10 @@ impl Attack {
         has.receipts =
             worker.claim(VARIANTS as u32).await.unwrap().into_iter().map(|job| job.receipt).collect();
         self.good
-            .call::<()>("Queues/DeleteQueue", DeleteQueueRequest { name: self.good.own("jobs") })
+            .call::<()>(
+                "Queues/DeleteQueue",
+                DeleteQueueRequest { name: self.good.own("jobs"), if_empty: false },
+            )
             .await
             .unwrap();
         has.session = tenant.open_session().await.unwrap_or(1);

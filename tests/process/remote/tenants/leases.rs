@@ -21,7 +21,7 @@ async fn exhausted_rates_delay_no_renewal() {
     lab.secured.set_grants(&[limited]).await;
 
     app.append(append_of("", 1_000)).await.unwrap();
-    app.acquire(app.own("another")).await.unwrap();
+    app.acquire_briefly(app.own("another")).await.unwrap();
     let floods = ["Log/Tail", "Locks/AcquireLock", "Queues/Settle"]
         .map(|rpc| join_all((0..100).map(|_| app.call::<()>(rpc, ()))));
     for outcomes in join_all(floods).await {
@@ -34,7 +34,7 @@ async fn exhausted_rates_delay_no_renewal() {
     }
     let throttled = || lab.members()[0].metric("synod_grant_throttled_total{grant=\"app\"}");
     let before = throttled();
-    let renew = RenewLockRequest { name: app.own("lock"), token };
+    let renew = RenewLockRequest { name: app.own("lock"), token, ttl: None };
     let action = Some(settle_request::Action::Extend(Default::default()));
     app.call::<()>("Locks/RenewLock", renew.clone()).await.unwrap();
     app.call::<()>("Queues/Settle", SettleRequest { queue: app.own("jobs"), receipts, action })

@@ -188,20 +188,25 @@ impl Tenant {
     async fn claim(&self, max: u32) -> Outcome<Vec<Job>> {
         let request = ClaimRequest {
             queues: vec![self.own("jobs")],
-            weights: Vec::new(),
             max,
             wait: Some(synod_proto::duration(TIMEOUT / 60)),
-            worker: String::new(),
+            ..ClaimRequest::default()
         };
         Ok(self.call::<ClaimResponse>("Queues/Claim", request).await?.jobs)
     }
 
+    /// Returns the token of a lock, which it holds for the default TTL.
+    async fn acquire_briefly(&self, name: String) -> Outcome<u64> {
+        let request = AcquireLockRequest { name, holder: "holder".into(), ..AcquireLockRequest::default() };
+        Ok(self.call::<AcquireLockResponse>("Locks/AcquireLock", request).await?.lock.unwrap().token)
+    }
+
     /// Returns the token of a lock, which it holds for an hour.
     async fn acquire(&self, name: String) -> Outcome<u64> {
-        let ttl = Some(synod_proto::duration(TIMEOUT * 60));
-        let request =
-            AcquireLockRequest { name, holder: "holder".into(), ttl, ..AcquireLockRequest::default() };
-        Ok(self.call::<AcquireLockResponse>("Locks/AcquireLock", request).await?.lock.unwrap().token)
+        let (token, ttl) =
+            (self.acquire_briefly(name.clone()).await?, Some(synod_proto::duration(TIMEOUT * 60)));
+        self.call::<()>("Locks/RenewLock", RenewLockRequest { name, token, ttl }).await?;
+        Ok(token)
     }
 
     async fn release(&self, name: String) -> Outcome<()> {

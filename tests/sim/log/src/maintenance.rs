@@ -148,7 +148,7 @@ pub(crate) fn empty_claims(log: &LogView<'_>, state: &SystemState) -> Vec<Operat
         }
         let scan = lookahead.empty_scan(&progress);
         if scan.main.through != queue.scanned {
-            claims.push(on_queue(name, QueueAction::Claim { max: 0, scan, worker: String::new() }));
+            claims.push(on_queue(name, QueueAction::Claim { max: 0, scan, worker: String::new(), id: None }));
         }
     }
     claims

@@ -25,10 +25,8 @@ pub const EXEMPT: &[(&str, &str)] = &[
     ("operation.history.forget_copy", "it changes only the status"),
     ("operation.checkpoint.replace", "only a restore writes it"),
     ("operation.provenance", "only the operator and a restore write it"),
-    (
-        "operation.queue.backfill",
-        "only the operator requests it; the state machine has a property test for it",
-    ),
+    ("operation.queue.backfill", "the state machine has a property test for it"),
+    ("operation.queue.delete_empty", "a scenario has its race with an append"),
     ("operation.test_only", "no client can request it"),
     ("outcome.too_many_queues", "rows are not reserved, and a run has only a few queues"),
     ("outcome.too_many_locks", "the smallest share has 163 rows"),
@@ -105,6 +103,8 @@ tables! {
         QueueAction::Backfill(..) => "backfill",
         QueueAction::Delete => "delete",
         QueueAction::Claim { .. } => "claim",
+        QueueAction::CancelClaim(..) => "cancel_claim",
+        QueueAction::DeleteEmpty { .. } => "delete_empty",
         QueueAction::Requeue(..) => "requeue",
         QueueAction::Discard(..) => "discard",
         QueueAction::Jobs { action: JobAction::Cancel, .. } => "cancel",
@@ -119,10 +119,9 @@ tables! {
 
     fn lock_kind(LockAction) in "operation.lock" {
         LockAction::Acquire { .. } => "acquire",
-        LockAction::Renew(..) => "renew",
+        LockAction::Renew { .. } => "renew",
         LockAction::Release(..) => "release",
         LockAction::Leave(..) => "leave",
-        LockAction::Abandon(..) => "abandon",
     }
 
     fn schedule_kind(ScheduleAction) in "operation.schedule" {

@@ -43,22 +43,26 @@ class AcquireLockRequest(_message.Message):
     def __init__(self, name: _Optional[str] = ..., holder: _Optional[str] = ..., value: _Optional[bytes] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., keep_waiting: bool = ...) -> None: ...
 
 class AcquireLockResponse(_message.Message):
-    __slots__ = ("acquired", "lock", "waited")
+    __slots__ = ("acquired", "lock", "waited", "held_by")
     ACQUIRED_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
     WAITED_FIELD_NUMBER: _ClassVar[int]
+    HELD_BY_FIELD_NUMBER: _ClassVar[int]
     acquired: bool
     lock: Lock
     waited: _duration_pb2.Duration
-    def __init__(self, acquired: bool = ..., lock: _Optional[_Union[Lock, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    held_by: Lock
+    def __init__(self, acquired: bool = ..., lock: _Optional[_Union[Lock, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., held_by: _Optional[_Union[Lock, _Mapping]] = ...) -> None: ...
 
 class RenewLockRequest(_message.Message):
-    __slots__ = ("name", "token")
+    __slots__ = ("name", "token", "ttl")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    TTL_FIELD_NUMBER: _ClassVar[int]
     name: str
     token: int
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ...) -> None: ...
+    ttl: _duration_pb2.Duration
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class RenewLockResponse(_message.Message):
     __slots__ = ("ttl",)

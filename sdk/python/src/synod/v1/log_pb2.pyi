@@ -65,7 +65,7 @@ class StaleBounded(_message.Message):
     def __init__(self, max: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., at_least: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("entries", "conditions", "ack", "cancel", "fence", "lock", "table", "session", "key")
+    __slots__ = ("entries", "conditions", "ack", "cancel", "fence", "lock", "table", "required_queues", "session", "key")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
     CONDITIONS_FIELD_NUMBER: _ClassVar[int]
     ACK_FIELD_NUMBER: _ClassVar[int]
@@ -73,6 +73,7 @@ class AppendRequest(_message.Message):
     FENCE_FIELD_NUMBER: _ClassVar[int]
     LOCK_FIELD_NUMBER: _ClassVar[int]
     TABLE_FIELD_NUMBER: _ClassVar[int]
+    REQUIRED_QUEUES_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[NewEntry]
@@ -82,9 +83,10 @@ class AppendRequest(_message.Message):
     fence: int
     lock: LockToken
     table: str
+    required_queues: _containers.RepeatedScalarFieldContainer[str]
     session: SessionCall
     key: IdempotencyKey
-    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., conditions: _Optional[_Iterable[_Union[Condition, _Mapping]]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., cancel: _Optional[_Union[Cancellation, _Mapping]] = ..., fence: _Optional[int] = ..., lock: _Optional[_Union[LockToken, _Mapping]] = ..., table: _Optional[str] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[NewEntry, _Mapping]]] = ..., conditions: _Optional[_Iterable[_Union[Condition, _Mapping]]] = ..., ack: _Optional[_Union[Acknowledgement, _Mapping]] = ..., cancel: _Optional[_Union[Cancellation, _Mapping]] = ..., fence: _Optional[int] = ..., lock: _Optional[_Union[LockToken, _Mapping]] = ..., table: _Optional[str] = ..., required_queues: _Optional[_Iterable[str]] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., key: _Optional[_Union[IdempotencyKey, _Mapping]] = ...) -> None: ...
 
 class NewEntry(_message.Message):
     __slots__ = ("payload", "headers", "type", "tags", "tombstone", "delay", "due_time")

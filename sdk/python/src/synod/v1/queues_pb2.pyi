@@ -122,32 +122,38 @@ class UpdateQueueResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class ClaimRequest(_message.Message):
-    __slots__ = ("queues", "max", "wait", "worker", "weights")
+    __slots__ = ("queues", "max", "wait", "worker", "weights", "id", "cancel")
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     MAX_FIELD_NUMBER: _ClassVar[int]
     WAIT_FIELD_NUMBER: _ClassVar[int]
     WORKER_FIELD_NUMBER: _ClassVar[int]
     WEIGHTS_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    CANCEL_FIELD_NUMBER: _ClassVar[int]
     queues: _containers.RepeatedScalarFieldContainer[str]
     max: int
     wait: _duration_pb2.Duration
     worker: str
     weights: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, queues: _Optional[_Iterable[str]] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worker: _Optional[str] = ..., weights: _Optional[_Iterable[int]] = ...) -> None: ...
+    id: str
+    cancel: bool
+    def __init__(self, queues: _Optional[_Iterable[str]] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worker: _Optional[str] = ..., weights: _Optional[_Iterable[int]] = ..., id: _Optional[str] = ..., cancel: bool = ...) -> None: ...
 
 class ClaimResponse(_message.Message):
-    __slots__ = ("jobs", "lease", "waited", "timeout", "queue")
+    __slots__ = ("jobs", "lease", "waited", "timeout", "queue", "id_used")
     JOBS_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     WAITED_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_FIELD_NUMBER: _ClassVar[int]
     QUEUE_FIELD_NUMBER: _ClassVar[int]
+    ID_USED_FIELD_NUMBER: _ClassVar[int]
     jobs: _containers.RepeatedCompositeFieldContainer[Job]
     lease: _duration_pb2.Duration
     waited: _duration_pb2.Duration
     timeout: _duration_pb2.Duration
     queue: str
-    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., queue: _Optional[str] = ...) -> None: ...
+    id_used: bool
+    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., queue: _Optional[str] = ..., id_used: bool = ...) -> None: ...
 
 class Job(_message.Message):
     __slots__ = ("entry", "attempt", "receipt", "stream_ended")
@@ -277,10 +283,12 @@ class Queue(_message.Message):
     def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: bool = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ..., retrying: _Optional[int] = ..., estimated: bool = ..., outcomes_from: _Optional[int] = ..., records: _Optional[int] = ..., record_limit: _Optional[int] = ...) -> None: ...
 
 class DeleteQueueRequest(_message.Message):
-    __slots__ = ("name",)
+    __slots__ = ("name", "if_empty")
     NAME_FIELD_NUMBER: _ClassVar[int]
+    IF_EMPTY_FIELD_NUMBER: _ClassVar[int]
     name: str
-    def __init__(self, name: _Optional[str] = ...) -> None: ...
+    if_empty: bool
+    def __init__(self, name: _Optional[str] = ..., if_empty: bool = ...) -> None: ...
 
 class DeleteQueueResponse(_message.Message):
     __slots__ = ()

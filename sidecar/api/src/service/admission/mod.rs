@@ -244,11 +244,11 @@ impl Service {
 /// The class in which the bytes of an operation are charged. The client port's rules have the same classes for requests.
 fn rate_class(operation: &Operation) -> RateClass {
     match operation.split().1 {
-        Operation::Lock(lock) if matches!(lock.action, LockAction::Renew(_)) => RateClass::LockRenewal,
+        Operation::Lock(lock) if matches!(lock.action, LockAction::Renew { .. }) => RateClass::LockRenewal,
         Operation::Lock(_) => RateClass::Settlement,
         Operation::Queue(queue) => match queue.action {
             QueueAction::Settle(_, Settlement::Extend(_)) => RateClass::JobHeartbeat,
-            QueueAction::Settle(..) => RateClass::Settlement,
+            QueueAction::Settle(..) | QueueAction::CancelClaim(_) => RateClass::Settlement,
             _ => RateClass::General,
         },
         Operation::Consumer(change) if !matches!(change, ConsumerOperation::Remove { .. }) => {

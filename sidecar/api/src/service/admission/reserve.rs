@@ -37,10 +37,8 @@ impl Exemption {
             Operation::Session(_) => Exemption::Session,
             // The worker that would free space may run under a lock.
             Operation::Lock(operation) => match operation.action {
-                LockAction::Acquire { .. } | LockAction::Renew(_) => Exemption::Upkeep,
-                LockAction::Release(_) | LockAction::Leave(_) | LockAction::Abandon(_) => {
-                    Exemption::Settlement
-                }
+                LockAction::Acquire { .. } | LockAction::Renew { .. } => Exemption::Upkeep,
+                LockAction::Release(_) | LockAction::Leave(_) => Exemption::Settlement,
             },
             Operation::Schedule(operation) if operation.action == ScheduleAction::Delete => {
                 Exemption::Release
@@ -65,16 +63,17 @@ impl Exemption {
             }
             Operation::Queue(operation) if state.queues().all().contains_key(&operation.name) => {
                 match operation.action {
-                    QueueAction::Delete => Exemption::Release,
+                    QueueAction::Delete | QueueAction::DeleteEmpty { .. } => Exemption::Release,
                     QueueAction::Claim { .. } => Exemption::Claim,
                     QueueAction::Settle(_, Settlement::Extend(_))
                     | QueueAction::Create { .. }
                     | QueueAction::Update(_)
                     | QueueAction::Backfill(_)
                     | QueueAction::Requeue(_) => Exemption::Upkeep,
-                    QueueAction::Settle(..) | QueueAction::Jobs { .. } | QueueAction::Discard(_) => {
-                        Exemption::Settlement
-                    }
+                    QueueAction::Settle(..)
+                    | QueueAction::CancelClaim(_)
+                    | QueueAction::Jobs { .. }
+                    | QueueAction::Discard(_) => Exemption::Settlement,
                 }
             }
             Operation::Append(append) if append.is_withdrawal_record() => Exemption::Tombstones,

@@ -112,10 +112,12 @@ impl Service {
     pub(crate) async fn renew_lock(
         &self,
         context: &RequestContext,
-        RenewLockRequest { name, token }: RenewLockRequest,
+        RenewLockRequest { name, token, ttl }: RenewLockRequest,
     ) -> Result<RenewLockResponse> {
         context.check_lock(&name)?;
-        let reply = self.update_lock(context, &name, LockAction::Renew(token)).await?;
+        // The core rejects a TTL of 0, and names the bounds.
+        let ttl = ttl.map(|ttl| synod_proto::span(&ttl).unwrap_or_default());
+        let reply = self.update_lock(context, &name, LockAction::Renew { token, ttl }).await?;
         Ok(RenewLockResponse { ttl: Some(synod_proto::duration(reply.status.ttl)) })
     }
 

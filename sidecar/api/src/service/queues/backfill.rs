@@ -56,7 +56,7 @@ impl Service {
     }
 
     /// A page of the entries in `gap` that match `missing` and are no jobs yet, and the index at which the page ends.
-    async fn missed_jobs(
+    pub(super) async fn missed_jobs(
         &self,
         context: &RequestContext,
         state: &QueueState,
@@ -70,7 +70,7 @@ impl Service {
         let (_permit, handle) = (self.read_permit(context)?, self.shared.handle());
         handle.applied(state.progress.end.index, context.deadline).await?;
         let (terms, limit) =
-            (missing.terms(state.progress.hasher), state.spare_rows().min(limits::JOBS_PER_REQUEST));
+            (missing.terms(state.progress.hasher), state.spare_rows().clamp(1, limits::JOBS_PER_REQUEST));
         let page = widened.reader(&handle, context.deadline).search(&terms, gap, limit).await?;
         let mut jobs = Vec::from_iter(page.jobs.into_iter().map(|(job, _)| job));
 
@@ -103,7 +103,7 @@ impl Service {
         }
         if !Box::pin(self.are_finished(context, state, dropped)).await? {
             return Err(failure::invalid(
-                "a queue keeps 8 queries, and the oldest have unfinished jobs: finish or cancel them",
+                "a queue keeps 8 queries, and the oldest have unfinished jobs: let them finish, or cancel them, which drops their work",
             ));
         }
         versions.drain(..surplus);

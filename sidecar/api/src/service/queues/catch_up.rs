@@ -60,7 +60,7 @@ async fn step(handle: &Handle, state: &QueueState, lookahead: &mut Lookahead) ->
                 lookahead.record(queue, search, page);
             }
             ClaimStep::Propose(scan) => {
-                let action = QueueAction::Claim { max: 0, scan, worker: String::new() };
+                let action = QueueAction::Claim { max: 0, scan, worker: String::new(), id: None };
                 handle.propose_and_wait(operation(&state.name, action), Some(deadline)).await?;
                 break;
             }

@@ -4,20 +4,22 @@ use super::jobs::JobReader;
 use super::status::QueueState;
 use super::{config, operation, priorities, unknown_queue};
 use crate::service::read::consistency;
-use crate::service::{Permit, RequestContext, Service};
+use crate::service::{RequestContext, Service};
 use crate::{log_id, receipts};
 use futures::future::{OptionFuture, select_all};
 use parking_lot::Mutex;
+use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::queues::{
-    ClaimDemand, ClaimStep, JobAction, JobFilter, Lease, Lookahead, QueueAction, Receipt, Scan, Settlement,
+    ClaimDemand, ClaimId, ClaimStatus, ClaimStep, JobAction, JobFilter, Lease, Lookahead, QueueAction,
+    QueueReply, Receipt, Scan, Settlement,
 };
 use synod_log::{ClusterId, Index, limits};
 use synod_member::failure::{self, Result, ensure_active, ensure_writable};
-use synod_member::replica::driver::{Handle, RequestError};
+use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::ReadView;
 use synod_member::replica::shared::Shared;
 use synod_proto::v1::{ClaimRequest, ClaimResponse, Job, Reason};
@@ -75,10 +77,12 @@ struct Claim<'a> {
     handle: Handle,
     log: ClusterId,
     context: &'a RequestContext,
+    /// All of the request's queues.
+    names: &'a [String],
     name: &'a str,
     max: u32,
     worker: String,
-    permit: Arc<Permit>,
+    id: Option<ClaimId>,
     began: Instant,
     /// When it stops waiting for a job.
     wait_until: Instant,
@@ -98,7 +102,7 @@ enum Step {
 impl Claim<'_> {
     async fn run(&mut self, service: &Service) -> Result<ClaimResponse> {
         loop {
-            let Some(state) = QueueState::read(self.shared, &self.handle, self.name).await? else {
+            let Some((state, status)) = self.read().await? else {
                 match self.catch_up().await? {
                     true => continue,
                     false => return Err(unknown_queue(self.name)),
@@ -119,7 +123,21 @@ impl Claim<'_> {
             }
             let (dispatcher, lease) =
                 (service.dispatchers.get(self.log, state.progress.id), state.config.first_lease());
-            let (step, _demand) = self.wait_for_jobs(&dispatcher, state.clone()).await?;
+            let (step, _demand) = match status {
+                ClaimStatus::Unused => self.wait_for_jobs(&dispatcher, state.clone()).await?,
+                // Apply returns the same leases, so there is nothing to search for.
+                ClaimStatus::Leased(queue) if queue == self.name => {
+                    (Step::Propose(Scan::new(0, Index(0), Index(0), Vec::new())), None)
+                }
+                ClaimStatus::Leased(queue) => {
+                    let other = self.names.iter().find(|name| **name == queue);
+                    self.name = other.ok_or_else(|| {
+                        failure::invalid("this `id` has jobs of another queue: give each claim a new one")
+                    })?;
+                    continue;
+                }
+                ClaimStatus::Used => return Ok(ClaimResponse { id_used: true, ..ClaimResponse::default() }),
+            };
             let waited = self.began.elapsed();
             let scan = match step {
                 Step::Propose(scan) => scan,
@@ -127,25 +145,59 @@ impl Claim<'_> {
                 Step::GiveUp if self.catch_up().await? => continue,
                 Step::GiveUp => return Ok(response(Vec::new(), lease, waited, &state)),
             };
-            let action = QueueAction::Claim { max: self.max, scan, worker: self.worker.clone() };
-            let mut pending =
-                service.lease_jobs(self.context, self.name, action, self.permit.clone()).await?;
-            let jobs = self.deliver(service, &state, &pending.leases).await?;
-            if !jobs.is_empty() && Instant::now() >= self.context.deadline {
-                // The client has probably stopped waiting.
-                return Err(RequestError::Deadline.into());
-            }
-            pending.mark_delivered();
+            let (jobs, lease) = self.lease(service, &state, scan).await?;
             if !jobs.is_empty() || Instant::now() >= self.last_attempt() {
-                return Ok(response(jobs, pending.duration, waited, &state));
+                let id_used = self.id.is_some() && !jobs.is_empty();
+                return Ok(ClaimResponse { id_used, ..response(jobs, lease, waited, &state) });
             }
             // Other claims came first, or the new jobs are deleted or wait for their groups.
             self.is_current = true;
         }
     }
 
-    /// Leases jobs from the first of these queues that has any, and waits for all of them if none has.
-    async fn run_on_any(&mut self, service: &Service, names: &[String]) -> Result<ClaimResponse> {
+    /// Reads the queue, and what the claim's id gets in the same state.
+    async fn read(&self) -> Result<Option<(QueueState, ClaimStatus)>> {
+        let (name, id) = (self.name.to_owned(), self.id);
+        let read = self.handle.inspect(move |system| {
+            let queue = system.queues().all().get(&name)?;
+            Some((QueueState::new(&name, queue, system), system.queues().claim_status(id)))
+        });
+        Ok(read.await?.flatten().map(|(state, status)| (state.within_grant(self.shared), status)))
+    }
+
+    /// Proposes the claim. Returns its jobs, and the length of their leases.
+    async fn lease(&self, service: &Service, state: &QueueState, scan: Scan) -> Result<(Vec<Job>, Duration)> {
+        let action = QueueAction::Claim { max: self.max, scan, worker: self.worker.clone(), id: self.id };
+        let reply = service.act_on_queue(self.context, self.name, action).await?;
+        let QueueReply::Claimed(leases, duration) = reply else {
+            unreachable!("the core replied to a claim with {reply:?}")
+        };
+        let jobs = self.deliver(service, state, &leases).await;
+        // Without an id, no client can ever learn these receipts. With one, a retry may have delivered them already.
+        if jobs.is_err() && self.id.is_none() && !leases.is_empty() {
+            let release =
+                QueueAction::Settle(leases.iter().map(|lease| lease.receipt).collect(), Settlement::Release);
+            // The first error is the one to report.
+            drop(service.act_on_queue(self.context, self.name, release).await);
+        }
+        Ok((jobs?, duration))
+    }
+
+    /// Resolves if an earlier attempt leases jobs while this one waits. Only the first claim in line is woken by the log.
+    async fn earlier_attempt(&self) {
+        let id = self.id;
+        loop {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            let status = self.handle.inspect(move |system| system.queues().claim_status(id)).await;
+            if !matches!(status, Ok(Some(ClaimStatus::Unused))) {
+                return;
+            }
+        }
+    }
+
+    /// Leases jobs from the first of its queues that has any, and waits for all of them if none has.
+    async fn run_on_any(&mut self, service: &Service) -> Result<ClaimResponse> {
+        let names = self.names;
         self.check_existence(names).await?;
         let mut demand = None;
         loop {
@@ -154,7 +206,7 @@ impl Claim<'_> {
                 let mut attempt = Claim { name, wait_until: self.began, ..self.clone() };
                 response = attempt.run(service).await?;
                 self.is_current = attempt.is_current;
-                if !response.jobs.is_empty() {
+                if !response.jobs.is_empty() || response.id_used {
                     return Ok(response);
                 }
             }
@@ -248,8 +300,12 @@ impl Claim<'_> {
             self.wait_for(change).await?;
             positions.mark_unchanged();
             changes.mark_unchanged();
-            match QueueState::read(self.shared, &self.handle, self.name).await? {
-                Some(next) if has_same_jobs(&next, &state) && next.compacted.is_none() => state = next,
+            match self.read().await? {
+                Some((next, ClaimStatus::Unused))
+                    if has_same_jobs(&next, &state) && next.compacted.is_none() =>
+                {
+                    state = next
+                }
                 _ => break,
             }
         }
@@ -308,6 +364,7 @@ impl Claim<'_> {
         let mut summary = self.handle.watch_summary();
         tokio::select! {
             _ = change => {}
+            () = self.earlier_attempt(), if self.id.is_some() && self.name == self.names[0] => {}
             true = async { summary.wait_for(|summary| summary.demotion.is_some()).await.is_ok() } => {}
             () = tokio::time::sleep_until(self.wait_until) => {}
             Some(why) = drained => return Err(why.into()),
@@ -327,7 +384,7 @@ impl Claim<'_> {
         indexes.sort_unstable();
         let (view, mut deadline) = (ReadView::new(&self.handle), self.context.deadline);
         if indexes.iter().any(|index| view.evicted_file(*index).is_some()) {
-            // Leave time to release the jobs, so that an outage of the object store uses none of their attempts.
+            // Leave time for a retry or a release, so that an outage of the object store uses none of their attempts.
             deadline = Instant::now()
                 + deadline.saturating_duration_since(Instant::now()).min(state.config.lease) / 2;
         }
@@ -350,6 +407,12 @@ impl Claim<'_> {
         if dropped.is_empty() {
             return Ok(jobs);
         }
+        // If the queue was changed or created again meanwhile, they may be the jobs of another query.
+        if !self.read().await?.is_some_and(|(now, _)| has_same_jobs(&now, state)) {
+            return Err(
+                failure::rejected(Reason::Behind, "the queue was changed during the claim: retry").into()
+            );
+        }
         match self.settle_undelivered(service, state, dropped).await {
             Err(failure) if jobs.is_empty() => Err(failure),
             // After a failure, their leases expire, and another claim drops them.
@@ -368,11 +431,6 @@ impl Claim<'_> {
         let settle = |receipts, settlement| {
             service.act_on_queue(self.context, self.name, QueueAction::Settle(receipts, settlement))
         };
-        // If the queue was changed or created again meanwhile, they may be the jobs of another query.
-        let now = QueueState::read(self.shared, &self.handle, self.name).await?;
-        if !now.is_some_and(|now| has_same_jobs(&now, state)) {
-            return settle(receipts, Settlement::Release).await.map(drop);
-        }
         let mut indexes = Vec::from_iter(receipts.iter().map(|receipt| receipt.index));
         indexes.sort_unstable();
         let declared = state.declared_progress();
@@ -407,17 +465,36 @@ fn response(jobs: Vec<Job>, lease: Duration, waited: Duration, state: &QueueStat
     let [lease, waited, timeout] =
         [lease, waited, state.config.attempt_timeout()].map(synod_proto::duration).map(Some);
     let queue = if jobs.is_empty() { String::new() } else { state.name.clone() };
-    ClaimResponse { jobs, lease, waited, timeout, queue }
+    ClaimResponse { jobs, lease, waited, timeout, queue, id_used: false }
+}
+
+/// The id as the log stores it. It depends on the grant, so that no other client can get or cancel the claim's jobs.
+fn claim_id(context: &RequestContext, id: &str) -> Result<Option<ClaimId>> {
+    if id.len() > limits::CLAIM_ID_BYTES {
+        return Err(failure::invalid("`id` has at most 64 bytes"));
+    }
+    if id.is_empty() {
+        return Ok(None);
+    }
+    // A grant's name is not empty, and contains no slash.
+    let digest = Sha256::digest(format!("{}/{id}", context.grant().unwrap_or_default()));
+    Ok(digest.first_chunk().map(|bytes| ClaimId(u64::from_be_bytes(*bytes))))
 }
 
 impl Service {
     pub(crate) async fn claim(
         &self,
         context: &RequestContext,
-        ClaimRequest { queues, weights, max, wait, worker }: ClaimRequest,
+        ClaimRequest { queues, weights, max, wait, worker, id, cancel }: ClaimRequest,
     ) -> Result<ClaimResponse> {
         let names = priorities::order(queues, weights, || RandomState::new().hash_one(()))?;
         names.iter().try_for_each(|name| context.check_queue_and_read(name))?;
+        let id = claim_id(context, &id)?;
+        if cancel {
+            let id = id.ok_or_else(|| failure::invalid("`cancel` needs the `id` of the claim"))?;
+            self.act_on_queue(context, &names[0], QueueAction::CancelClaim(id)).await?;
+            return Ok(ClaimResponse { id_used: true, ..ClaimResponse::default() });
+        }
         let wait = config::duration("wait", wait)?.unwrap_or_default();
         if max as usize > limits::JOBS_PER_REQUEST || wait > MAX_WAIT {
             return Err(failure::invalid(
@@ -433,7 +510,7 @@ impl Service {
         if self.shared.handle().summary().is_behind {
             return Err(failure::impaired().into());
         }
-        let permit = Arc::new(self.claim_permit(context)?);
+        let _permit = self.claim_permit(context)?;
         let log = self.shared.cluster().ok_or_else(|| log_id::no_log_failure(&self.shared))?;
         let now = Instant::now();
         let left = context.deadline.saturating_duration_since(now);
@@ -449,10 +526,11 @@ impl Service {
             name: &names[0],
             max: max.max(1),
             worker,
-            permit,
+            id,
+            names: &names,
             wait_until,
             is_current: false,
         };
-        if names.len() == 1 { claim.run(self).await } else { Box::pin(claim.run_on_any(self, &names)).await }
+        if names.len() == 1 { claim.run(self).await } else { Box::pin(claim.run_on_any(self)).await }
     }
 }

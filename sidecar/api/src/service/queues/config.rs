@@ -6,15 +6,14 @@ use synod_log::queues::QueueConfig;
 use synod_member::failure::{self, Result};
 use synod_proto::v1;
 
-pub(super) const NO_FILTER: &str =
-    "a queue needs a `query` with at least one item: to make every entry a job, set `all_entries`";
+pub(super) const NO_FILTER: &str = "a queue needs a `config.query` with at least one item: to make every entry a job, set `config.all_entries`";
 
 /// The query that a request sets, if any. A forgotten filter would make jobs of the whole log, so that needs `all_entries`.
 pub(super) fn explicit_query(query: Option<v1::Query>, all_entries: bool) -> Result<Option<v1::Query>> {
     match query {
         Some(query) if query.items.is_empty() && !all_entries => Err(failure::invalid(NO_FILTER)),
         Some(query) if !query.items.is_empty() && all_entries => {
-            Err(failure::invalid("set either `query` or `all_entries`"))
+            Err(failure::invalid("set either `config.query` or `config.all_entries`"))
         }
         None if all_entries => Ok(Some(v1::Query::default())),
         query => Ok(query),
@@ -67,6 +66,7 @@ pub(in crate::service) fn from_proto(wanted: v1::QueueConfig, default: QueueConf
         runs_redacted: wanted.run_redacted.unwrap_or(default.runs_redacted),
         needs_grant: default.needs_grant,
         grant_version: default.grant_version,
+        widening: default.widening,
         blocks_on_dead_letter: match v1::OnDeadLetter::try_from(wanted.on_dead_letter) {
             Ok(v1::OnDeadLetter::Unspecified) => default.blocks_on_dead_letter,
             Ok(policy) => policy == v1::OnDeadLetter::Block,

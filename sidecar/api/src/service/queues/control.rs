@@ -1,4 +1,4 @@
-//! Creates and updates queues, and cancels and retries their jobs.
+//! Updates queues, and cancels and retries their jobs.
 
 use super::listing::{JobSelection, job_page};
 use super::status::QueueState;
@@ -10,13 +10,13 @@ use std::time::Duration;
 use synod_log::history::Range;
 use synod_log::query::Query;
 use synod_log::queues::{JobAction, QueueAction, QueueConfig, QueueReply, QueueUpdate, Seek, Withdrawal};
-use synod_log::{ApplyError, Index, Reply, limits};
+use synod_log::{Index, Reply, limits};
 use synod_member::failure::{self, Result, ensure_active, ensure_writable};
 use synod_net::access::Permission;
 use synod_paxos::Rejection;
 use synod_proto::v1::{
-    self, CancelJobsRequest, CancelJobsResponse, Cancellation, CreateQueueRequest, CreateQueueResponse,
-    JobState, Reason, Resource, RetryJobsRequest, RetryJobsResponse, UpdateQueueRequest, UpdateQueueResponse,
+    self, CancelJobsRequest, CancelJobsResponse, Cancellation, JobState, Reason, Resource, RetryJobsRequest,
+    RetryJobsResponse, UpdateQueueRequest, UpdateQueueResponse,
 };
 use tokio::time::Instant;
 
@@ -25,7 +25,11 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl RequestContext {
     /// The requested options, if they name only the client's categories.
-    fn check_config(&self, name: &str, wanted: Option<v1::QueueConfig>) -> Result<v1::QueueConfig> {
+    pub(super) fn check_config(
+        &self,
+        name: &str,
+        wanted: Option<v1::QueueConfig>,
+    ) -> Result<v1::QueueConfig> {
         self.check_queue_and_read(name)?;
         let mut wanted = wanted.unwrap_or_default();
         wanted.query = config::explicit_query(wanted.query, wanted.all_entries)?;
@@ -45,11 +49,11 @@ impl RequestContext {
     }
 
     /// The query within the client's categories, if that is another one.
-    fn narrowed(&self, query: &Query) -> Option<Query> {
+    pub(super) fn narrowed(&self, query: &Query) -> Option<Query> {
         self.remote.as_ref()?.readable()?.narrow(query).filter(|narrowed| narrowed != query)
     }
 
-    fn owns(&self, queue: &QueueState) -> bool {
+    pub(super) fn owns(&self, queue: &QueueState) -> bool {
         self.grant() == queue.owner.as_ref().map(|owner| owner.as_str())
     }
 
@@ -75,39 +79,26 @@ impl Service {
         QueueState::read(&self.shared, &handle, name).await
     }
 
-    pub(crate) async fn create_queue(
-        &self,
-        context: &RequestContext,
-        CreateQueueRequest { name, config, after }: CreateQueueRequest,
-    ) -> Result<CreateQueueResponse> {
-        let mut wanted = context.check_config(&name, config)?;
-        if wanted.query.is_none() {
-            return Err(failure::invalid(config::NO_FILTER));
-        }
-        let query = convert::query(wanted.query.take())?;
-        let narrowed = context.narrowed(&query);
-        while let Some(state) = self.current_queue(&name, context.deadline).await? {
-            // A worker of an earlier release may declare an earlier query.
-            let filter = &state.declared;
-            if filter.order_by != wanted.order_by
-                || !filter.versions.iter().any(|version| version.query == query)
-            {
-                return Err(failure::rejection(&ApplyError::QueueExists { name }.into()).into());
+    /// Deletes a queue unless it has an unfinished job or a dead letter.
+    pub(super) async fn delete_empty_queue(&self, context: &RequestContext, name: &str) -> Result<()> {
+        context.check_queue(name)?;
+        while let Some(state) = self.current_queue(name, context.deadline).await? {
+            context.check_job_filter(&state.progress.filter)?;
+            let range = Range { after: Index(0), through: state.progress.end.index };
+            if state.config.widening.is_some() || !self.are_finished(context, &state, range).await? {
+                let message = format!(
+                    "the queue {name:?} is not empty: let its workers finish, and retry its dead letters"
+                );
+                return Err(failure::rejected(Reason::Conflict.of(Resource::Queue), message).into());
             }
-            match self.try_update(context, &state, wanted.clone(), None, None).await {
-                Ok(true) => return Ok(CreateQueueResponse { created: false }),
-                Err(failure) if failure.kind() != Reason::NotFound.of(Resource::Queue) => {
-                    return Err(failure);
-                }
-                Ok(false) | Err(_) => {}
+            let delete = QueueAction::DeleteEmpty { revision: state.revision, checked: range.through };
+            match self.act_on_queue(context, name, delete).await {
+                Ok(QueueReply::Count(0)) => {}
+                Err(failure) if failure.reason() != Reason::NotFound => return Err(failure),
+                _ => break,
             }
         }
-        let defaults = QueueConfig { needs_grant: narrowed.is_some(), ..QueueConfig::new(query) };
-        let config = config::from_proto(wanted, defaults)?;
-        let reply = self
-            .act_on_queue(context, &name, QueueAction::Create { config, after: after.map(Index) })
-            .await?;
-        Ok(CreateQueueResponse { created: reply == QueueReply::Created(true) })
+        Ok(())
     }
 
     pub(crate) async fn update_queue(
@@ -126,23 +117,27 @@ impl Service {
         loop {
             let state =
                 self.current_queue(&name, context.deadline).await?.ok_or_else(|| unknown_queue(&name))?;
-            if self.try_update(context, &state, wanted.clone(), paused, seek).await? {
+            let mut config = config::from_proto(wanted.clone(), state.config.clone())?;
+            if config.query != state.config.query || after.is_some() {
+                // The request says anew which entries are jobs.
+                config.widening = None;
+            }
+            if self.try_update(context, &state, config, paused, seek).await? {
                 return Ok(UpdateQueueResponse {});
             }
         }
     }
 
     /// Returns false if the queue has changed since `state` was read.
-    async fn try_update(
+    pub(super) async fn try_update(
         &self,
         context: &RequestContext,
         state: &QueueState,
-        wanted: v1::QueueConfig,
+        mut config: QueueConfig,
         paused: Option<bool>,
         seek: Option<Seek>,
     ) -> Result<bool> {
         context.check_job_filter(&state.progress.filter)?;
-        let mut config = config::from_proto(wanted, state.config.clone())?;
         match context.narrowed(&config.query) {
             Some(_) if context.owns(state) => config.needs_grant = true,
             // The queue of another owner does not follow this client's grant.
@@ -174,7 +169,8 @@ impl Service {
             return Ok(());
         }
         let changes_type = config.dead_letter_type != state.config.dead_letter_type;
-        let changes_jobs = config.query != state.config.query || matches!(seek, Some(Seek::After(_)));
+        let changes_jobs =
+            config.widened_query() != state.config.widened_query() || matches!(seek, Some(Seek::After(_)));
         if let Some(remote) =
             context.remote.as_ref().filter(|_| !context.owns(state) && (changes_type || changes_jobs))
         {

@@ -6,9 +6,9 @@ mod claim;
 pub(super) mod config;
 mod control;
 mod count;
+mod create;
 mod deaths;
 mod jobs;
-mod leases;
 mod listing;
 mod monitor;
 mod outcome;
@@ -155,7 +155,11 @@ impl Service {
         context: &RequestContext,
         request: DeleteQueueRequest,
     ) -> Result<DeleteQueueResponse> {
-        self.act_on_queue(context, &request.name, QueueAction::Delete).await?;
+        if request.if_empty {
+            Box::pin(self.delete_empty_queue(context, &request.name)).await?;
+        } else {
+            self.act_on_queue(context, &request.name, QueueAction::Delete).await?;
+        }
         Ok(DeleteQueueResponse {})
     }
 

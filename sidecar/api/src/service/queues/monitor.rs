@@ -142,7 +142,7 @@ async fn advance(shared: &Shared, state: &QueueState, point: Option<Index>, dead
     let (is_unfinished, scan) = (lookahead.search_first_jobs(queue).is_some(), lookahead.empty_scan(queue));
     let through = scan.main.through;
     if is_unfinished || is_timer_step(through.timer) || point.is_some_and(|point| through.index >= point) {
-        let action = QueueAction::Claim { max: 0, scan, worker: String::new() };
+        let action = QueueAction::Claim { max: 0, scan, worker: String::new(), id: None };
         handle.propose_and_wait(operation(&state.name, action), Some(deadline)).await?;
     }
     Ok(())

@@ -15,7 +15,7 @@ pub(super) fn order(
     if !(1..=limits::CLAIM_QUEUES).contains(&queues.len())
         || BTreeSet::from_iter(&queues).len() < queues.len()
     {
-        return Err(failure::invalid("`queues` names 1 to 32 queues, and each of them once"));
+        return Err(failure::invalid("`queues` names 1 to 256 queues, and each of them once"));
     }
     if weights.is_empty() {
         return Ok(queues);

@@ -1,6 +1,7 @@
 //! Where a declared queue starts, and which jobs it gets there (docs: operator-rules.md, "Queues and schedules").
 
 use super::count::MAX_COUNT;
+use super::create::Start;
 use super::status::QueueState;
 use super::unknown_queue;
 use crate::convert;
@@ -94,7 +95,10 @@ impl Service {
             // Retention may have passed the start of a queue that has waited. Its placeholders have held its jobs.
             let retained = self.retained_range().await?;
             let after = request.after.filter(|after| *after > retained.after.0);
-            return self.create_queue(context, CreateQueueRequest { after, ..request }).await.map(drop);
+            return self
+                .ensure_queue(context, CreateQueueRequest { after, ..request }, Start::Reviewed)
+                .await
+                .map(drop);
         };
         let before = self.candidate(&request, Some(start)).await?;
         if before.source.is_none() && !start.source.is_empty() {

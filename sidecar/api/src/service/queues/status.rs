@@ -266,7 +266,7 @@ impl QueueState {
         }
         if self.dead_letters >= self.config.max_dead_letters as usize {
             return Some(format!(
-                "its {} dead letters have reached `max_dead_letters`: retry or cancel them",
+                "its {} dead letters have reached `max_dead_letters`: retry them, or cancel them, which drops their work",
                 self.dead_letters
             ));
         }
@@ -282,7 +282,7 @@ impl QueueState {
         is_full.then(|| {
             format!(
                 "its {} retrying jobs and {} dead letters have used its share of the records, {}: fix what makes them fail, \
-                 and retry or cancel them",
+                 and retry them; or cancel them, which drops their work",
                 self.retrying, self.dead_letters, self.record_limit
             )
         })

@@ -13,6 +13,9 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
+/// The header of a report that names its queue. Clients can append the report's type, but not this.
+pub const DEAD_LETTER_HEADER: &str = "synod.dead-letter";
+
 /// Maximum number of reports in one step. So many fit into an append even if each has the most and longest tags.
 const MAX_REPORTS: usize = 48;
 
@@ -91,7 +94,9 @@ impl DeathScan {
         let queue = self.name.replace('\\', r"\\").replace('"', r#"\""#);
         let payload = format!(r#"{{"queue":"{queue}","job":{job},"attempts":{attempts}}}"#);
         // The configuration has a valid type, and the job has valid tags.
-        let mut entry = Entry::from(Bytes::from(payload)).with_tags(&self.event_type, tags).ok()?;
+        let headers = [(DEAD_LETTER_HEADER.into(), self.name.clone())].into();
+        let mut entry =
+            Entry::new(Bytes::from(payload), &headers).ok()?.with_tags(&self.event_type, tags).ok()?;
         entry.grant.clone_from(&self.owner);
         Some(entry.into_death_report())
     }

@@ -5,5 +5,5 @@ mod deaths;
 mod job_index;
 
 pub use claims::{ClaimDemand, ClaimStep, JobPage, JobSearch, Lookahead, QueueProgress};
-pub use deaths::DeathScan;
+pub use deaths::{DEAD_LETTER_HEADER, DeathScan};
 pub use job_index::{Markers, Postings, TimerPage, TimerSearch, all_timers, skip_timers};

@@ -3,7 +3,7 @@
 use super::holds::HoldModel;
 use super::removal::{Change, Record, RemovalModel};
 use super::timers::MAX_LATENESS;
-use super::transition::{Intent, Transition};
+use super::transition::{Intent, Transition, has_receipt};
 use crate::coverage::{Case, Coverage};
 use crate::terms::HASHER;
 use crate::violation::{Violation, ensure, violation};
@@ -71,6 +71,8 @@ struct QueueModel {
     outcomes: BTreeMap<Index, JobOutcome>,
     /// The jobs that a marker names.
     marked: BTreeSet<Index>,
+    /// The cancelled jobs that were dead letters, and are still reported as such.
+    cancelled_dead: BTreeSet<Index>,
 }
 
 #[derive(Debug, Default)]
@@ -156,6 +158,15 @@ impl JobModel {
         Ok(())
     }
 
+    /// The model of the claims checks which leases these are.
+    fn end_released_leases(&mut self, step: &Transition<'_>) {
+        for (name, queue) in &mut self.queues {
+            queue.running.retain(|receipt, _| {
+                has_receipt(step.before, name, *receipt) == has_receipt(step.after, name, *receipt)
+            });
+        }
+    }
+
     fn queue(&mut self, name: &str) -> Result<&mut QueueModel, Violation> {
         self.queues.get_mut(name).map_or_else(|| violation("queues exist", name), Ok)
     }
@@ -192,14 +203,9 @@ impl JobModel {
                 }
             }
             (QueueAction::Claim { .. }, QueueReply::Claimed(leases, _)) => {
-                for lease in leases {
-                    let queue = self.queue(name)?;
-                    queue.lease(*lease, step)?;
-                    if log.record(lease.receipt.index).has_payload() {
-                        queue.with_payload.insert(lease.receipt);
-                    }
-                }
+                self.queue(name)?.claim(name, leases, step, log)?
             }
+            (QueueAction::CancelClaim(_), _) => self.end_released_leases(step),
             (QueueAction::Settle(receipts, settlement), QueueReply::Settled(lost)) => {
                 for receipt in receipts {
                     self.queue(name)?.settle(*receipt, settlement, !lost.contains(receipt), step, log)?;
@@ -338,6 +344,7 @@ impl QueueModel {
             is_ordered: config.max_per_group == 1,
             outcomes: BTreeMap::new(),
             marked: BTreeSet::new(),
+            cancelled_dead: BTreeSet::new(),
             config,
             owner,
             is_paused: false,
@@ -440,6 +447,29 @@ impl QueueModel {
         self.outcomes.remove(&index);
     }
 
+    fn claim(
+        &mut self,
+        name: &str,
+        leases: &[Lease],
+        step: &Transition<'_>,
+        log: &RemovalModel,
+    ) -> Result<(), Violation> {
+        for lease in leases {
+            if has_receipt(step.before, name, lease.receipt) {
+                // A retry restarts the lease.
+                self.running
+                    .entry(lease.receipt)
+                    .and_modify(|(_, until)| *until = step.after.log_time() + self.config.lease);
+                continue;
+            }
+            self.lease(*lease, step)?;
+            if log.record(lease.receipt.index).has_payload() {
+                self.with_payload.insert(lease.receipt);
+            }
+        }
+        Ok(())
+    }
+
     fn lease(&mut self, Lease { receipt, attempt }: Lease, step: &Transition<'_>) -> Result<(), Violation> {
         let (index, now) = (receipt.index, step.after.log_time());
         ensure!(!self.is_paused, "a paused queue leases nothing", "{receipt:?}");
@@ -540,6 +570,8 @@ impl QueueModel {
         };
         let undefined = indexes.iter().filter(|index| self.undefined.contains(index)).count();
         if action == JobAction::Cancel {
+            let dead_letters = &step.before.queues().all()[name].dead_letters;
+            self.cancelled_dead.extend(indexes.iter().filter(|index| dead_letters.contains_key(index)));
             let unfinished =
                 indexes.iter().filter(|index| self.finish(**index, JobOutcome::Cancelled)).count();
             let total = |state: &SystemState| state.queues().all()[name].cancelled as usize;
@@ -561,6 +593,7 @@ impl QueueModel {
 
     fn compare(&self, real: &Queue, state: &SystemState) -> Result<(), Violation> {
         for (index, expected) in &self.outcomes {
+            let expected = if self.cancelled_dead.contains(index) { &JobOutcome::Dead } else { expected };
             let reported = real.outcome(*index, true);
             let is_forgotten = *index < real.outcomes_from() && reported == Some(JobOutcome::Unknown);
             ensure!(

@@ -21,10 +21,8 @@ struct Contender {
     ttl: Duration,
     /// The log time of its last renewal, and the clocks when its client sent that.
     renewed: (Duration, Clocks),
-    /// The RPCs that have reached the log, of which one may have told it that it holds the lock.
-    nonces: Vec<u64>,
-    /// Whether a renewal has told it that it holds the lock.
-    is_confirmed: bool,
+    /// The log time at which its client gives up, unless it holds the lock by then.
+    timeout: Duration,
 }
 
 #[derive(Debug, Default)]
@@ -55,7 +53,7 @@ impl LockModel {
             Some((_, Err(ApplyError::Demoted(_) | ApplyError::Recheck))) | None => {}
             Some((Operation::Lock(operation), result)) => {
                 self.name.clone_from(&operation.name);
-                let expected = self.apply(step, intent, &operation.action, coverage).err();
+                let expected = self.apply(step, intent, &operation.action).err();
                 ensure!(
                     result.as_ref().err() == expected.as_ref(),
                     "only the holder renews a lock",
@@ -134,7 +132,9 @@ impl LockModel {
             );
             coverage.count_case(Case::LockExpired);
         }
-        self.remove(&|_, contender| is_expired(contender));
+        let has_given_up = |waiter: &Contender| waiter.timeout <= step.after.log_time();
+        coverage.count_case_if(self.contenders.iter().skip(1).any(has_given_up), Case::WaiterTimedOut);
+        self.remove(&|position, contender| is_expired(contender) || position > 0 && has_given_up(contender));
         Ok(())
     }
 
@@ -143,43 +143,29 @@ impl LockModel {
         step: &Transition<'_>,
         intent: &Intent,
         action: &LockAction,
-        coverage: &mut Coverage,
     ) -> Result<(), ApplyError> {
         let (renewed, current) = ((step.after.log_time(), intent.sent), self.token);
         match action {
-            LockAction::Acquire { request: LockRequest { holder, nonce, ttl, .. }, waits } => {
+            LockAction::Acquire { request: LockRequest { holder, ttl, .. }, wait } => {
+                let timeout = renewed.0 + *wait;
                 if let Some(known) = self.contenders.iter_mut().find(|known| known.holder == *holder) {
                     known.renewed = renewed;
-                    known.nonces.push(*nonce);
+                    (known.ttl, known.timeout) = (known.ttl.max(*ttl), timeout);
                 } else {
                     let (holder, owner) = (holder.clone(), step.owner());
-                    self.contenders.push(Contender {
-                        holder,
-                        owner,
-                        ttl: *ttl,
-                        renewed,
-                        nonces: vec![*nonce],
-                        is_confirmed: false,
-                    });
+                    self.contenders.push(Contender { holder, owner, ttl: *ttl, renewed, timeout });
                 }
-                self.remove(&|position, other| position > 0 && !waits && other.holder == *holder);
+                self.remove(&|position, other| position > 0 && wait.is_zero() && other.holder == *holder);
             }
-            LockAction::Renew(token) if current == Some(*token) => {
+            LockAction::Renew { token, ttl } if current == Some(*token) => {
                 self.contenders[0].renewed = renewed;
-                self.contenders[0].is_confirmed = true;
+                self.contenders[0].ttl = self.contenders[0].ttl.max(ttl.unwrap_or_default());
             }
-            LockAction::Renew(_) => return Err(ApplyError::LockLost),
+            LockAction::Renew { .. } => return Err(ApplyError::LockLost),
             LockAction::Release(token) => {
                 self.remove(&|position, _| position == 0 && current == Some(*token))
             }
             LockAction::Leave(holder) => self.remove(&|_, other| other.holder == *holder),
-            LockAction::Abandon(nonce) => {
-                self.remove(&|position, other| match position {
-                    0 => !other.is_confirmed && other.nonces.iter().all(|own| own == nonce),
-                    _ => other.nonces.last() == Some(nonce),
-                });
-                coverage.count_case_if(self.token != current, Case::LockAbandoned);
-            }
         }
         Ok(())
     }
@@ -196,6 +182,12 @@ impl LockModel {
             self.token = Some(status.token);
             self.tokens.push(status.token);
         }
+        let ttl = self.contenders.first().map(|holder| holder.ttl).unwrap_or_default();
+        ensure!(
+            status.ttl == ttl,
+            "a holder has the longest TTL that it has asked for",
+            "{status:?}, not {ttl:?}"
+        );
         let expected = match &self.contenders[..] {
             [] => ("", 0, Some(0)),
             [first, waiters @ ..] => (first.holder.as_str(), waiters.len(), self.token),

@@ -10,7 +10,8 @@
 //! | `appends` | the responses to conditions, idempotency keys and fences |
 //! | `tables` | a row has the last value that was put |
 //! | `jobs` | no job is lost, early, out of order, run twice at once, or finished twice |
-//! | `turns` | no group of jobs starves |
+//! | `turns` | no job and no group starves |
+//! | `claims` | a retried claim gets the same jobs, and a cancelled one uses no attempt |
 //! | `deaths` | each death of a job has one report, which revives no stream |
 //! | `timers` | due times and the due clock against the true time |
 //! | `schedules` | no tick is early, repeated or missing |
@@ -22,6 +23,7 @@
 mod appends;
 mod archive;
 mod caches;
+mod claims;
 mod deaths;
 mod demotion;
 mod holds;
@@ -53,6 +55,7 @@ pub(crate) struct Models {
     pub(crate) locks: locks::LockModel,
     pub(crate) archive: archive::ArchiveModel,
     appends: appends::AppendModel,
+    claims: claims::ClaimModel,
     deaths: deaths::DeathModel,
     turns: turns::TurnModel,
     reads: reads::ReadModel,
@@ -102,6 +105,7 @@ impl Models {
         self.jobs.compare(step, coverage)?;
         self.deaths.check(step, &self.removal, coverage)?;
         self.turns.check(step)?;
+        self.claims.check(step, coverage)?;
         self.tables.check(step, intent, coverage)?;
         self.schedules.check(step, intent, coverage)?;
         self.locks.check(step, intent, coverage)?;

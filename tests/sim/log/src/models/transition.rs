@@ -6,6 +6,7 @@ use crate::resolver::original_request;
 use synod_log::deletion::FollowUp;
 use synod_log::grants::Owner;
 use synod_log::query::QueryItem;
+use synod_log::queues::Receipt;
 use synod_log::state_machine::CommandOutcome;
 use synod_log::timers::due::Due;
 use synod_log::value::{Command, Condition, Entry, GrantOperation, HistoryOperation, Operation};
@@ -106,4 +107,9 @@ impl Transition<'_> {
     pub(super) fn abandons(&self, index: Index) -> bool {
         matches!(self.history_operation(), Some(HistoryOperation::Abandon(range)) if range.contains(index))
     }
+}
+
+/// Whether the queue's record of a job has this receipt.
+pub(super) fn has_receipt(state: &SystemState, queue: &str, receipt: Receipt) -> bool {
+    state.queues().all()[queue].record(receipt.index).is_some_and(|job| job.token == Some(receipt.token))
 }

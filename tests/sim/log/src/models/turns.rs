@@ -1,12 +1,12 @@
 //! No group starves: while it has a job that could run, no other group starts more than a few (docs: decisions/0222).
 
-use super::transition::Transition;
+use super::transition::{Transition, has_receipt};
 use crate::violation::{Violation, ensure};
 use std::collections::{BTreeMap, BTreeSet};
-use synod_log::Reply;
 use synod_log::query::TermHash;
 use synod_log::queues::{JobState, Queue, QueueReply};
 use synod_log::value::Operation;
+use synod_log::{Index, Reply};
 
 /// The jobs of a group that come back from a backoff or as dead letters share a turn, and the workloads allow three of each.
 const MAX_OVERTAKES: u32 = 9;
@@ -17,13 +17,18 @@ pub(super) struct TurnModel {
     overtakes: BTreeMap<u64, BTreeMap<TermHash, BTreeMap<TermHash, u32>>>,
 }
 
+/// A job without a group is a group of its own.
+fn group_of(queue: &Queue, index: Index) -> TermHash {
+    queue.record(index).and_then(|job| job.group).unwrap_or(TermHash(index.0))
+}
+
 /// The groups that wait for nothing but a claim.
 fn waiting_groups(queue: &Queue) -> BTreeSet<TermHash> {
     let ready =
         queue.jobs.records().iter().filter(|(_, job)| job.state == JobState::Ready && !job.is_suspect);
     ready
         .filter(|(index, job)| !queue.jobs.waits_for_group(**index, job))
-        .filter_map(|(_, job)| job.group)
+        .map(|(index, _)| group_of(queue, *index))
         .collect()
 }
 
@@ -35,8 +40,8 @@ impl TurnModel {
             return Ok(());
         };
         let [before, after] = [step.before, step.after].map(|state| &state.queues().all()[&operation.name]);
-        let leased =
-            Vec::from_iter(leases.iter().filter_map(|lease| after.record(lease.receipt.index)?.group));
+        let started = leases.iter().filter(|lease| !has_receipt(step.before, &operation.name, lease.receipt));
+        let leased = Vec::from_iter(started.map(|lease| group_of(after, lease.receipt.index)));
         let mut waiting = waiting_groups(before);
         waiting.retain(|group| !leased.contains(group));
         let overtakes = self.overtakes.entry(after.generation()).or_default();

@@ -16,6 +16,7 @@ struct ModelJob {
     leased_until: Option<Duration>,
     not_before: Duration,
     is_dead: bool,
+    has_run: bool,
     /// Whether it was tracked after the last slot.
     is_tracked: bool,
     /// The number of the last attempt, if its lease has expired and its worker has not reported since.
@@ -98,10 +99,14 @@ impl QueueModel {
         {
             return None;
         }
-        // Groups take turns, which `models::turns` checks. Without groups, the oldest job is next.
-        let mut available = self.jobs.iter().filter(is_available).map(|(index, _)| *index);
-        available
-            .find(|index| self.config.order_by.is_empty() || offered.is_none_or(|offered| offered == *index))
+        // Jobs take turns, which `models::turns` checks. Without groups, the first deliveries are in the order of the log.
+        let is_in_order = self.config.order_by.is_empty()
+            && offered.and_then(|index| self.jobs.get(&index)).is_some_and(|job| !job.has_run);
+        let mut available = self.jobs.iter().filter(is_available);
+        let next = available.find(|(index, job)| {
+            is_in_order && !job.has_run || offered.is_none_or(|offered| offered == **index)
+        });
+        next.map(|(index, _)| *index)
     }
 
     /// Checks the reply to an operation, and applies the operation.
@@ -124,7 +129,7 @@ impl QueueModel {
                 let dead = self.jobs.values().filter(|job| job.is_dead).count();
                 self.jobs.retain(|_, job| !job.is_dead || matches!(action, QueueAction::Requeue(_)));
                 for job in self.jobs.values_mut().filter(|job| job.is_dead) {
-                    *job = ModelJob { group: job.group.take(), ..ModelJob::default() };
+                    *job = ModelJob { group: job.group.take(), has_run: true, ..ModelJob::default() };
                 }
                 dead == *count as usize
             }
@@ -142,6 +147,7 @@ impl QueueModel {
         let next = self.next_job(now, Some(receipt.index)).filter(|next| *next == receipt.index);
         let Some(job) = next.and_then(|next| self.jobs.get_mut(&next)) else { return false };
         job.attempts += 1;
+        job.has_run = true;
         job.leased_until = Some(now + self.config.lease);
         job.token.replace(receipt.token) != Some(receipt.token) && attempt == job.attempts
     }

@@ -9,7 +9,7 @@ use crate::resolver::ResolverState;
 use crate::terms::HASHER;
 use bytes::Bytes;
 use synod_log::query::{Query, QueryItem};
-use synod_log::queues::Receipt;
+use synod_log::queues::{ClaimId, Receipt};
 use synod_log::value::{Append, Condition, Entry, Operation};
 use synod_log::{Index, MemberId, SystemState};
 
@@ -84,6 +84,8 @@ pub(super) type Requests = &'static [(u64, Generator)];
 pub(crate) struct Memory {
     /// The jobs that workers have claimed, each with the name of its queue.
     pub(crate) receipts: Vec<(String, Receipt)>,
+    /// The id of every claim so far.
+    pub(super) claims: Vec<ClaimId>,
     /// The requests that may be retried.
     pub(super) keyed: Vec<Request>,
     pub(super) last_withdrawal: Option<Request>,

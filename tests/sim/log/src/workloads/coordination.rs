@@ -14,8 +14,7 @@ const CONTENDERS: u64 = 5;
 /// One more than the smallest share allows.
 const SCHEDULE_NAMES: [&str; 3] = ["first", "second", "third"];
 
-pub(super) const LOCKS: Requests =
-    &[(25, acquire), (8, renew), (8, release), (10, abandon), (10, append_under_lock)];
+pub(super) const LOCKS: Requests = &[(25, acquire), (8, renew), (14, release), (10, append_under_lock)];
 pub(super) const SCHEDULES: Requests = &[(12, put_schedule), (2, delete_schedule)];
 /// These are part of every mix.
 pub(super) const LEADERS: Requests = &[(4, append_with_fence), (1, use_session)];
@@ -24,10 +23,9 @@ fn on_lock(action: LockAction) -> Request {
     Operation::Lock(Box::new(LockOperation { name: LOCK.into(), action })).into()
 }
 
-/// A contender, and the nonce of one of its two RPCs.
-fn contender(client: &mut Client<'_>) -> (String, u64) {
-    let nonce = client.random.below(2 * CONTENDERS);
-    ((nonce / 2).to_string(), nonce)
+/// There are few, so most acquisitions are retries or delayed copies. No client learns whether its last one has succeeded.
+fn contender(client: &mut Client<'_>) -> String {
+    client.random.below(CONTENDERS).to_string()
 }
 
 /// The newest token, or the one before.
@@ -36,25 +34,23 @@ fn recent_token(client: &mut Client<'_>) -> u64 {
 }
 
 fn acquire(client: &mut Client<'_>) -> Option<Request> {
-    let (holder, nonce) = contender(client);
+    let holder = contender(client);
     let ttl = Duration::from_secs(client.random.one_of(&[1, 4]));
-    let request = LockRequest { holder, value: "value".into(), ttl, nonce };
-    Some(on_lock(LockAction::Acquire { request, waits: client.random.chance(800) }))
+    let request = LockRequest { holder, value: "value".into(), ttl };
+    let wait = Duration::from_millis(client.random.one_of(&[0, 300, 1_500, 9_000, 9_000]));
+    Some(on_lock(LockAction::Acquire { request, wait }))
 }
 
 fn renew(client: &mut Client<'_>) -> Option<Request> {
-    Some(on_lock(LockAction::Renew(recent_token(client))))
+    let ttl = client.random.one_of(&[None, Some(1), Some(5)]).map(Duration::from_secs);
+    Some(on_lock(LockAction::Renew { token: recent_token(client), ttl }))
 }
 
 fn release(client: &mut Client<'_>) -> Option<Request> {
     Some(on_lock(match client.random.chance(500) {
         true => LockAction::Release(recent_token(client)),
-        false => LockAction::Leave(contender(client).0),
+        false => LockAction::Leave(contender(client)),
     }))
-}
-
-fn abandon(client: &mut Client<'_>) -> Option<Request> {
-    Some(on_lock(LockAction::Abandon(contender(client).1)))
 }
 
 fn append_under_lock(client: &mut Client<'_>) -> Option<Request> {

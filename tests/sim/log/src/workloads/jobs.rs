@@ -9,8 +9,8 @@ use crate::resolver::{find_job, job_page, on_queue};
 use std::time::Duration;
 use synod_log::query::{Query, QueryItem};
 use synod_log::queues::{
-    Acknowledgement, ClaimDemand, ClaimStep, JobAction, Queue, QueueAction, QueueConfig, QueueProgress,
-    QueueUpdate, Seek, Settlement, Withdrawal,
+    Acknowledgement, ClaimDemand, ClaimId, ClaimStep, JobAction, Queue, QueueAction, QueueConfig,
+    QueueProgress, QueueUpdate, Scan, Seek, Settlement, Withdrawal,
 };
 use synod_log::timers::due::Due;
 use synod_log::value::{ClockOperation, Entry, Operation};
@@ -26,6 +26,8 @@ pub(super) const JOBS: Requests = &[
     (30, enqueue),
     (40, claim_or_create),
     (10, claim_after_earlier_read),
+    (8, repeat_claim),
+    (4, cancel_claim),
     (30, settle),
     (12, append_result),
     (8, cancel),
@@ -188,14 +190,34 @@ pub(super) fn claim(client: &mut Client<'_>, name: &str, queue: &QueueProgress) 
                 lookahead.record(queue, search, job_page(log, queue, search, limit));
             }
             ClaimStep::Propose(scan) => {
+                let id = client.random.chance(800).then(|| ClaimId(client.random.bits()));
+                client.memory.claims.extend(id);
                 return Some(
-                    on_queue(name, QueueAction::Claim { max, scan, worker: "worker".into() }).into(),
+                    on_queue(name, QueueAction::Claim { max, scan, worker: "worker".into(), id }).into(),
                 );
             }
             ClaimStep::NoJob => return None,
         }
     }
     panic!("the search of a claim makes no progress: {queue:?}")
+}
+
+/// A claim that may be in flight, lost or answered.
+fn recent_claim(client: &mut Client<'_>) -> Option<ClaimId> {
+    client.memory.claims.iter().copied().nth_back(client.random.below(4) as usize)
+}
+
+/// A retry or a delayed copy, which may come to another queue of its set first.
+fn repeat_claim(client: &mut Client<'_>) -> Option<Request> {
+    let (id, scan) = (Some(recent_claim(client)?), Scan::new(0, Index(0), Index(0), Vec::new()));
+    Some(
+        on_queue(&queue_name(client), QueueAction::Claim { max: 2, scan, worker: "worker".into(), id })
+            .into(),
+    )
+}
+
+fn cancel_claim(client: &mut Client<'_>) -> Option<Request> {
+    Some(on_queue(&queue_name(client), QueueAction::CancelClaim(recent_claim(client)?)).into())
 }
 
 fn settle(client: &mut Client<'_>) -> Option<Request> {

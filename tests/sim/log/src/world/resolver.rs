@@ -169,7 +169,7 @@ impl World {
                 }
             }
         };
-        let action = QueueAction::Claim { max: claim.max, scan, worker: String::new() };
+        let action = QueueAction::Claim { max: claim.max, scan, worker: String::new(), id: None };
         Step::Propose { request, operation: Operation::Queue(Box::new(QueueOperation { name, action })) }
     }
 

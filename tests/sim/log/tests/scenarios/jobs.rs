@@ -2,7 +2,7 @@
 
 use super::*;
 use synod_log::limits;
-use synod_log::queues::{JobOutcome, Lease, Lookahead, QueueUpdate, Seek, Settlement};
+use synod_log::queues::{ClaimId, JobOutcome, Lease, Lookahead, QueueUpdate, Scan, Seek, Settlement};
 use synod_sim::maintenance::{claim_scan, death_reports};
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -33,10 +33,34 @@ impl Workers {
         let Some(scan) = claim_scan(&self.log.view(), &progress, &mut self.lookahead, max as usize) else {
             return Vec::new();
         };
-        match self.log.on_queue(QueueAction::Claim { max, scan, worker: String::new() }) {
+        match self.log.on_queue(QueueAction::Claim { max, scan, worker: String::new(), id: None }) {
             Ok(Reply::Queue(QueueReply::Claimed(leases, _))) => leases,
             other => panic!("{other:?}"),
         }
+    }
+
+    /// One arrival of the claim with this id.
+    fn claim_as(&mut self, id: u64) -> Vec<Lease> {
+        self.claim(0);
+        let scan = Scan::new(0, Index(0), Index(0), Vec::new());
+        match self.log.on_queue(QueueAction::Claim {
+            max: 1,
+            scan,
+            worker: String::new(),
+            id: Some(ClaimId(id)),
+        }) {
+            Ok(Reply::Queue(QueueReply::Claimed(leases, _))) => leases,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    fn wait(&mut self, seconds: u64) {
+        self.log.choose(&Value::Batch {
+            ballot: BALLOT,
+            advance: Duration::from_secs(seconds),
+            time: None,
+            commands: Vec::new(),
+        });
     }
 
     fn settle(&mut self, leases: &[Lease], settlement: Settlement) {
@@ -407,4 +431,92 @@ fn a_schedule_skips_its_ticks_while_the_previous_job_is_unfinished() {
     assert_eq!(wait_and_count_ticks(&mut workers.log), 1, "the job is leased");
     workers.settle(&running, dead());
     assert_eq!(wait_and_count_ticks(&mut workers.log), 2);
+}
+
+#[test]
+fn jobs_that_always_return_starve_no_other() {
+    let fail = Settlement::Retry { delay: Some(Duration::ZERO), error: String::new() };
+    for settlement in [Settlement::Snooze(Duration::from_millis(1)), fail, Settlement::Release] {
+        for (order_by, max_in_flight) in [("", 1), ("", 3), ("", 100), ("a:", 1), ("a:", 100)] {
+            let mut workers = Workers::new(|config| {
+                (config.order_by, config.max_in_flight, config.max_attempts) =
+                    (order_by.into(), max_in_flight, 1_000)
+            });
+            (0..6).for_each(|group| workers.enqueue(&format!("a:{group}"), 1));
+            let mut started = std::collections::BTreeSet::new();
+            for _ in 0..40 {
+                let leases = workers.claim(1);
+                started.insert(leases[0].receipt.index);
+                workers.settle(&leases, settlement.clone());
+                workers.wait(1);
+            }
+            assert_eq!(started.len(), 6, "{settlement:?} with {order_by:?} and {max_in_flight}");
+        }
+    }
+}
+
+#[test]
+fn a_retried_claim_gets_its_jobs_with_a_whole_lease() {
+    let mut workers = Workers::new(|config| config.max_attempts = 1);
+    workers.enqueue("b:1", 2);
+    let lost = workers.claim_as(1);
+    assert_eq!(lost.len(), 1);
+    for _ in 0..2 {
+        workers.wait(29);
+        assert_eq!(workers.claim_as(1), lost);
+    }
+    assert_eq!(SystemState::decode(workers.log.state.encode()).unwrap(), workers.log.state);
+}
+
+#[test]
+fn a_late_copy_of_a_claim_gets_no_job_that_its_worker_has_received() {
+    for settlement in [Settlement::Extend(Some(DAY)), Settlement::Ack, Settlement::Release] {
+        let mut workers = Workers::new(|_| {});
+        workers.enqueue("b:1", 2);
+        let leases = workers.claim_as(1);
+        workers.settle(&leases, settlement);
+        let before = queue(&workers.log).jobs.clone();
+        assert_eq!(workers.claim_as(1), []);
+        assert_eq!(queue(&workers.log).jobs, before);
+    }
+}
+
+#[test]
+fn a_cancelled_claim_uses_no_attempt_whichever_comes_first() {
+    let mut workers = Workers::new(|config| config.max_attempts = 1);
+    workers.enqueue("b:1", 1);
+    assert_eq!(workers.claim_as(1).len(), 1);
+    for id in [1, 2] {
+        workers.log.on_queue(QueueAction::CancelClaim(ClaimId(id))).unwrap();
+    }
+    assert_eq!(workers.claim_as(2), []);
+    assert_eq!(workers.claim_as(3)[0].attempt, 1);
+}
+
+#[test]
+fn a_dead_letter_stays_dead_however_it_is_removed() {
+    let mut workers = Workers::new(|_| {});
+    workers.enqueue("b:1", 2);
+    workers.drain(&dead());
+    workers
+        .log
+        .on_queue(QueueAction::Jobs { action: JobAction::Cancel, indexes: vec![Index(1)], generation: 0 })
+        .unwrap();
+    workers.log.on_queue(QueueAction::Discard(None)).unwrap();
+    assert_eq!([1, 2].map(|job| workers.outcome(job)), [Some(JobOutcome::Dead); 2]);
+}
+
+#[test]
+fn an_append_that_requires_a_queue_and_its_deletion_as_empty_exclude_each_other() {
+    for is_append_first in [false, true] {
+        let mut log = Workers::new(|_| {}).log;
+        let delete = QueueAction::DeleteEmpty { revision: queue(&log).revision, checked: Index(0) };
+        let mut append = Append { entries: vec![entry("job")], ..Append::default() };
+        append.preconditions.get_or_insert_default().queues = vec!["jobs".into()];
+        if is_append_first {
+            log.apply(Operation::Append(append.clone())).unwrap();
+        }
+        assert_eq!(log.on_queue(delete), Ok(Reply::Queue(QueueReply::Count((!is_append_first).into()))));
+        assert_eq!(log.apply(Operation::Append(append)).is_ok(), is_append_first);
+    }
 }

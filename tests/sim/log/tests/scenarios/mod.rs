@@ -419,7 +419,7 @@ fn job_at(log: &Log, index: u64) -> Match {
 fn claim_last(log: &Log) -> QueueAction {
     let last = log.state.last_index();
     let scan = Scan::new(queue(log).id, last.previous(), last, vec![job_at(log, last.0)]);
-    QueueAction::Claim { max: 1, scan, worker: String::new() }
+    QueueAction::Claim { max: 1, scan, worker: String::new(), id: None }
 }
 
 /// The withdrawal of the last entry of the log, which is not tracked.
