@@ -5,13 +5,34 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"iter"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"synod.dev/sdk/go/synodpb"
 )
+
+const (
+	// firstTTL and maxTTL are the longest TTL of an acquisition, and of a renewal.
+	firstTTL, maxTTL = 15 * time.Second, 24 * time.Hour
+	// withdrawalWait is how long a caller waits for the request that gives up its lock or claim.
+	withdrawalWait = 500 * time.Millisecond
+)
+
+// withdraw gives up a lock or a claim in the background. It waits a moment, since the program may be about to exit.
+func withdraw[Q, A any](c *Client, rpc func(context.Context, Q, ...grpc.CallOption) (A, error), request Q) {
+	waiting, done := context.WithTimeout(c.ctx, withdrawalWait)
+	defer done()
+	c.spawn(func() {
+		defer done()
+		// After a failure, the lease expires instead.
+		_, _ = retry(context.Background(), c, rpc, request)
+	})
+	<-waiting.Done()
+}
 
 // Lock is a distributed lock with a fencing token. It is not reentrant. An election is a lock whose value is the leader's
 // address. A remote client needs the permission "lock".
@@ -92,15 +113,19 @@ func (l *Lock) acquire(ctx context.Context, end time.Time, options []LockOption)
 	}
 	held, err := l.poll(ctx, end, request)
 	if err != nil {
-		// The request may have taken effect. If this fails too, the TTL undoes it.
-		abandon := &synodpb.ReleaseLockRequest{Name: l.name, Holder: request.Holder}
-		l.client.spawn(func() { _, _ = retry(context.Background(), l.client, l.client.locks.ReleaseLock, abandon) })
+		// The request may have taken effect.
+		withdraw(l.client, l.client.locks.ReleaseLock, &synodpb.ReleaseLockRequest{Name: l.name, Holder: request.Holder})
 	}
 	return held, err
 }
 
 // poll repeats a long poll. The holder's id keeps its position among the waiters.
 func (l *Lock) poll(ctx context.Context, end time.Time, request *synodpb.AcquireLockRequest) (*HeldLock, error) {
+	// An invalid TTL stays in the acquisition, so that it is rejected before the wait.
+	var longTTL *durationpb.Duration
+	if ttl := request.Ttl.AsDuration(); firstTTL < ttl && ttl <= maxTTL {
+		longTTL, request.Ttl = request.Ttl, nil
+	}
 	for delays := newBackoff(); ; {
 		round, sentAt := min(claimRound, l.client.timeout/2), time.Now()
 		if request.KeepWaiting = end.IsZero() || end.Sub(sentAt) > round; !request.KeepWaiting {
@@ -109,7 +134,14 @@ func (l *Lock) poll(ctx context.Context, end time.Time, request *synodpb.Acquire
 		request.Wait = durationpb.New(round)
 		response, err := retry(ctx, l.client, l.client.locks.AcquireLock, request)
 		lock, start := lockInfoOf(response.GetLock()), sentAt.Add(response.GetWaited().AsDuration())
+		if response.GetAcquired() && longTTL != nil {
+			renewal := &synodpb.RenewLockRequest{Name: l.name, Token: lock.Token, Ttl: longTTL}
+			_, err = retry(ctx, l.client, l.client.locks.RenewLock, renewal)
+			lock.TTL = longTTL.AsDuration()
+		}
 		switch {
+		case errors.Is(err, ErrLeaseLost) && ctx.Err() == nil:
+		// The first TTL ended before the renewal.
 		case err != nil:
 			if !end.IsZero() || failed(err).final() || !sleep(ctx, delays.after(0)) {
 				return nil, err

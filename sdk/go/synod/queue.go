@@ -40,7 +40,7 @@ func queueRequest[Q, A any](
 
 // QueueConfig is the configuration of a queue. In a request, a zero field keeps its value, or has its default in a new queue.
 type QueueConfig struct {
-	// Query selects the jobs. [Queue.Create] requires it, and only [Queue.Update] changes it.
+	// Query selects the jobs. [Queue.Create] requires it, and only [Queue.Update] narrows it.
 	Query Query
 	// Lease is how long a worker has for a job unless it extends the lease: 1 s to 24 h; by default 30 s.
 	Lease time.Duration
@@ -102,7 +102,7 @@ func (c QueueConfig) encode(withQuery bool) (wire *synodpb.QueueConfig, misuse *
 type CreateOption func(*synodpb.CreateQueueRequest)
 
 // AfterIndex makes only the entries after an index jobs; by default all that the log has. Creating a queue that exists
-// ignores it.
+// applies it to what the query adds.
 func AfterIndex(index uint64) CreateOption {
 	return func(r *synodpb.CreateQueueRequest) { r.After = &index }
 }
@@ -122,8 +122,9 @@ func optionalDuration(span time.Duration) *durationpb.Duration {
 	return durationpb.New(span)
 }
 
-// Create creates the queue, or sets the given options, and reports whether this request created it. It fails with
-// [ErrConflict] if the queue has another OrderBy, or if Query is none of its last eight.
+// Create creates the queue, or adds Query to its own and sets the given options. It reports whether this request created
+// it. It fails with [ErrConflict] if the queue has another OrderBy. Without [AfterIndex], it also does if a new queue
+// would repeat the finished jobs of another, or if the log has entries of an added type.
 func (q *Queue) Create(ctx context.Context, config QueueConfig, options ...CreateOption) (created bool, err error) {
 	wire, misuse := config.encode(true)
 	request := &synodpb.CreateQueueRequest{Name: q.name, Config: wire}
@@ -191,8 +192,8 @@ func receiptsOf(jobs []Job) (receipts []string, err *Error) {
 }
 
 // Claim leases up to limit jobs (1 to 1,000). If there is none it waits for up to wait, though not beyond
-// the context's deadline, and then returns none. If a response is lost, its jobs are delivered again when their leases
-// expire. Most programs use [Queue.Work] instead.
+// the context's deadline, and then returns none. A lost response uses no attempt of a job: the retry gets the same
+// jobs. Most programs use [Queue.Work] instead.
 func (q *Queue) Claim(ctx context.Context, limit int, wait time.Duration) ([]Job, error) {
 	return q.client.QueueSet(q.name).Claim(ctx, limit, wait)
 }

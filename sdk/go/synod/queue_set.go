@@ -3,6 +3,7 @@ package synod
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"maps"
 	"slices"
 	"time"
@@ -12,9 +13,9 @@ import (
 	"synod.dev/sdk/go/synodpb"
 )
 
-const maxSetQueues = 32
+const maxSetQueues = 256
 
-// QueueSet is 1 to 32 queues that share the slots of a worker, by strict priority or by weights. All of them must exist.
+// QueueSet is 1 to 256 queues that share the slots of a worker, by strict priority or by weights. All of them must exist.
 type QueueSet struct {
 	client  *Client
 	names   []string
@@ -49,8 +50,35 @@ func (s *QueueSet) validate() *Error {
 	return nil
 }
 
-func (s *QueueSet) claimRequest(limit int, wait time.Duration) *synodpb.ClaimRequest {
-	request := &synodpb.ClaimRequest{Queues: s.names, Max: uint32(limit), Wait: durationpb.New(wait), Worker: workerName()}
+// claim is the requests that share an id, so that a retry gets the jobs of a lost response.
+type claim struct {
+	set *QueueSet
+	id  string
+	// unanswered is the number of requests that got no response.
+	unanswered int
+}
+
+func (s *QueueSet) newClaim() *claim { return &claim{set: s, id: rand.Text()} }
+
+// noteResponse takes a new id if this one is used. The response is nil after an error.
+func (c *claim) noteResponse(response *synodpb.ClaimResponse) {
+	if response == nil {
+		c.unanswered++
+	} else if response.GetIdUsed() {
+		*c = *c.set.newClaim()
+	}
+}
+
+// close gives back the jobs of a lost response.
+func (c *claim) close() {
+	if c.unanswered > 0 {
+		withdraw(c.set.client, c.set.client.queues.Claim, &synodpb.ClaimRequest{Queues: c.set.names, Id: c.id, Cancel: true})
+	}
+}
+
+func (c *claim) request(limit int, wait time.Duration) *synodpb.ClaimRequest {
+	s := c.set
+	request := &synodpb.ClaimRequest{Queues: s.names, Max: uint32(limit), Wait: durationpb.New(wait), Worker: workerName(), Id: c.id}
 	if s.weights == nil {
 		return request
 	}
@@ -71,10 +99,13 @@ func (s *QueueSet) Claim(ctx context.Context, limit int, wait time.Duration) ([]
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)/10*9)
 	}
+	pending := s.newClaim()
+	defer pending.close()
 	for end := time.Now().Add(wait); ; {
 		round := max(min(time.Until(end), claimRound, s.client.timeout/2), 0)
-		response, err := retry(ctx, s.client, s.client.queues.Claim, s.claimRequest(limit, round))
-		if err != nil || len(response.GetJobs()) > 0 || !time.Now().Before(end) {
+		response, err := retry(ctx, s.client, s.client.queues.Claim, pending.request(limit, round))
+		pending.noteResponse(response)
+		if err != nil || len(response.GetJobs()) > 0 || !time.Now().Before(end) && !response.GetIdUsed() {
 			return s.jobsOf(response), err
 		}
 	}

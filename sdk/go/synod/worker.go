@@ -17,8 +17,7 @@ import (
 )
 
 const (
-	// workerWait is how long a worker's claim waits. A cancelled claim could waste an attempt of a job, so a worker that
-	// stops waits for it.
+	// workerWait is how long a worker's claim waits. A worker that stops waits for the response.
 	workerWait = time.Second
 	// workerTimeout bounds such a claim, at first.
 	workerTimeout = 5 * time.Second
@@ -125,14 +124,17 @@ func (w *worker) claim(ctx context.Context) ([]Job, error) {
 	// Only this goroutine adds tokens, so the slot that this waits for stays free.
 	w.running <- struct{}{}
 	<-w.running
+	pending := w.queues.newClaim()
+	defer pending.close()
 	for ctx.Err() == nil {
 		free := min(w.concurrency-len(w.running), requestJobs)
 		timeout := max(w.claimTimeout, workerTimeout)
 		attempt, cancel := context.WithTimeout(client.ctx, timeout)
-		request := w.queues.claimRequest(free, workerWait)
+		request := pending.request(free, workerWait)
 		sentAt := time.Now()
 		response, err := client.queues.Claim(attempt, request)
 		cancel()
+		pending.noteResponse(response)
 		switch {
 		case client.ctx.Err() != nil:
 			return nil, closed()

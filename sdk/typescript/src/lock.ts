@@ -2,9 +2,9 @@
 import { randomUUID } from "node:crypto";
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
-import { deadlineError, isReconnectable, isRetryable, messageOf, resourceError, warn } from "./errors.js";
+import { deadlineError, isReconnectable, isRetryable, messageOf, resourceError, SynodError, warn } from "./errors.js";
 import type { Feed } from "./feed.js";
-import { retry } from "./retry.js";
+import { type RetryPolicy, retry, withdraw } from "./retry.js";
 import * as validate from "./validate.js";
 import { now, sleep, timer } from "./wait.js";
 import { follow, startFeed } from "./watch.js";
@@ -15,6 +15,8 @@ import type * as wire from "./wire/messages.js";
 const WAIT_ROUND = 5_000;
 /** The part of a TTL that a holder may use. The rest is its time to stop, and covers the drift of the clocks. */
 const USABLE_TTL = 0.9;
+/** The longest TTL of an acquisition, and of a renewal. */
+const [FIRST_TTL, MAX_TTL] = [15_000, 86_400_000];
 
 /** The state of a lock. */
 export interface LockInfo {
@@ -150,6 +152,8 @@ export class Lock {
     const { value = null, ttl, timeout = wait + context.timeout, signal } = options;
     const id = { name: this.name, holder: randomUUID() };
     const [end, deadline] = [now() + wait, now() + timeout];
+    // An invalid TTL stays in the acquisition, so that it is rejected before the wait.
+    const isLong = ttl !== undefined && FIRST_TTL < ttl && ttl <= MAX_TTL;
     const policy = {
       deadline,
       signals: [signal, context.closed],
@@ -161,7 +165,7 @@ export class Lock {
       const request = {
         ...id,
         value,
-        ttl: ttl ? fromMilliseconds(ttl) : null,
+        ttl: ttl && !isLong ? fromMilliseconds(ttl) : null,
         wait: round,
         keepWaiting: end - sentAt > WAIT_ROUND,
       };
@@ -177,16 +181,30 @@ export class Lock {
     try {
       while (now() < deadline) {
         const { acquired, lock, start, isLast } = await retry(policy, attempt);
+        if (acquired && isLong && !(await this.#raiseTtl(lock, ttl, policy, signal))) continue;
         // If too little of the TTL is certain to be left, the next request restarts it.
         if (acquired && now() - start < (lock.ttl * 2) / 3) return new HeldLock(this.#channel, lock, start);
         if (!acquired && isLast) return undefined;
       }
       throw deadlineError(`the lock ${this.name} was not acquired before the timeout`);
     } catch (error) {
-      // The request may have taken effect. If this fails too, the TTL undoes it.
-      this.#channel.request("Locks/ReleaseLock", id, {}).catch(() => undefined);
+      // The request may have taken effect.
+      await withdraw(this.#channel.request("Locks/ReleaseLock", id, {}));
       throw error;
     }
+  }
+
+  /** Renews a new lock with a longer TTL. Resolves to false if its first TTL has ended before. */
+  async #raiseTtl(lock: LockInfo, ttl: number, policy: RetryPolicy, signal: AbortSignal | undefined): Promise<boolean> {
+    const request = { name: this.name, token: lock.token, ttl: fromMilliseconds(ttl) };
+    try {
+      await retry(policy, (left) => this.#channel.unary("Locks/RenewLock", request, left, signal));
+    } catch (error) {
+      if (error instanceof SynodError && error.reason === "LEASE_LOST") return false;
+      throw error;
+    }
+    lock.ttl = ttl;
+    return true;
   }
 
   /** The lock's state. */

@@ -1,6 +1,6 @@
 /** Retries of idempotent requests, with exponential backoff. Durations are milliseconds. */
 import { isRetryable, SynodError } from "./errors.js";
-import { now, type Signals, sleep, throwIfAborted } from "./wait.js";
+import { Notifier, now, type Signals, sleep, throwIfAborted } from "./wait.js";
 
 export const MIN_BACKOFF = 20;
 export const MAX_BACKOFF = 1_000;
@@ -45,4 +45,14 @@ export async function retry<T>(policy: RetryPolicy, attempt: (timeout: number) =
       await sleep(delay, signals);
     }
   }
+}
+
+const WITHDRAWAL_WAIT = 500;
+
+/** Waits a moment for a request that gives up a lock or a claim, since the program may be about to exit. */
+export async function withdraw(request: Promise<unknown>): Promise<void> {
+  const ended = new Notifier();
+  // After a failure, the lease expires instead.
+  void request.catch(() => undefined).then(() => ended.notify());
+  await ended.wait([], WITHDRAWAL_WAIT);
 }

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
+import secrets
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 
 from synod import _validate
+from synod._connection import Connection
 from synod._job import WORKER_NAME
 from synod.v1 import queues_pb2
 
-_MAX_QUEUES = 32
+_MAX_QUEUES = 256
 _MAX_WEIGHT = (1 << 32) - 1
 
 
@@ -31,3 +33,34 @@ class ClaimSources:
         return queues_pb2.ClaimRequest(
             queues=self._queues, weights=self._weights, max=count, wait=timedelta(seconds=wait), worker=WORKER_NAME
         )
+
+
+class Claim:
+    """The requests that share an id, so that a retry gets the jobs of a lost response. Leaving its `with` block gives
+    those jobs back."""
+
+    def __init__(self, connection: Connection, sources: ClaimSources) -> None:
+        self._connection, self._sources = connection, sources
+        self._id, self._unanswered = secrets.token_hex(16), 0
+
+    def __enter__(self) -> Claim:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        if self._unanswered:
+            request = self.request(0, 0)
+            request.cancel = True
+            self._connection.withdraw(self._connection.queues.Claim, request)
+
+    def request(self, count: int, wait: float) -> queues_pb2.ClaimRequest:
+        """The next request, for up to `count` jobs."""
+        request = self._sources.request(count, wait)
+        request.id = self._id
+        self._unanswered += 1
+        return request
+
+    def note_response(self, response: queues_pb2.ClaimResponse) -> None:
+        """Takes a new id if this one is used."""
+        self._unanswered -= 1
+        if response.id_used:
+            self._id, self._unanswered = secrets.token_hex(16), 0

@@ -233,7 +233,7 @@ class Client:
         return Queue(self._connection, name)
 
     def queue_set(self, queues: Sequence[str] | Mapping[str, int]) -> QueueSet:
-        """1 to 32 queues for one worker. In a list, a queue supplies jobs only while those before it have none available.
+        """1 to 256 queues for one worker. In a list, a queue supplies jobs only while those before it have none available.
         With a dict, the queues that have jobs are chosen in proportion to their weights, so that none starves."""
         return QueueSet(self._connection, queues)
 

@@ -15,7 +15,7 @@ import grpc
 
 from synod import _validate
 from synod._endpoint import Target
-from synod._errors import UNAVAILABLE, AttemptError, Reason, closed, from_grpc, transport
+from synod._errors import UNAVAILABLE, AttemptError, Reason, SynodError, closed, from_grpc, transport
 from synod._retry import Backoff
 from synod._threads import CallbackQueue, Scope, Workers, current_scope
 from synod.v1 import (
@@ -31,6 +31,8 @@ from synod.v1 import (
 
 #: Maximum duration of a first attempt, in seconds.
 ATTEMPT_TIMEOUT = 10.0
+#: Seconds that a caller waits for the request that gives up its lock or claim.
+_WITHDRAWAL_WAIT = 0.5
 #: Maximum duration of any attempt, in seconds.
 _MAX_ATTEMPT_TIMEOUT = 60.0
 #: A member may need longer than this for a response, in seconds.
@@ -282,6 +284,22 @@ class Connection:
     def request(self, method: Any, request: Any, timeout: float | None) -> Any:
         """The response to an idempotent request."""
         return self.retry(lambda scope, left: self.attempt(scope, method, request, left)[0], timeout)
+
+    def withdraw(self, method: Any, request: Any) -> None:
+        """Gives up a lock or a claim in the background. It waits a moment, since the program may be about to exit."""
+        ended = threading.Event()
+
+        def send() -> None:
+            try:
+                self.request(method, request, None)
+            except SynodError:
+                pass  # The lease expires instead.
+            finally:
+                ended.set()
+
+        if self.fork_error() is None:
+            self.workers.run(send)
+            ended.wait(_WITHDRAWAL_WAIT)
 
     def status(self, scope: Scope, timeout: float) -> tuple[Any, str | None]:
         """One attempt to get the member's status and log id."""

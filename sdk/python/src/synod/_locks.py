@@ -26,6 +26,8 @@ from synod.v1 import locks_pb2
 _WAIT_ROUND = 5.0
 #: The part of a TTL that a holder may use. The rest is its time to stop, and covers the drift of the clocks.
 _USABLE_TTL = 0.9
+#: The longest TTL of an acquisition, and of a renewal.
+_FIRST_TTL, _MAX_TTL = timedelta(seconds=15), timedelta(hours=24)
 
 
 @dataclass(frozen=True)
@@ -184,21 +186,24 @@ class Lock:
         request = locks_pb2.AcquireLockRequest(
             name=self.name, holder=holder, value=_validate.data("value", value), ttl=_validate.duration("ttl", ttl)
         )
-
-        def abandon() -> None:
-            # The request may have taken effect. If this fails too, the TTL undoes it.
-            with suppress(SynodError):
-                release = locks_pb2.ReleaseLockRequest(name=self.name, holder=holder)
-                connection.request(connection.locks.ReleaseLock, release, None)
-
+        # An invalid TTL stays in the acquisition, so that it is rejected before the wait.
+        long_ttl = None
+        if _FIRST_TTL < request.ttl.ToTimedelta() <= _MAX_TTL:
+            long_ttl = request.ttl.ToTimedelta()
+            request.ClearField("ttl")
         connection.scope().check()
         try:
-            return self._poll(request, time.monotonic() + wait, time.monotonic() + timeout)
+            return self._poll(request, long_ttl, time.monotonic() + wait, time.monotonic() + timeout)
         except BaseException:
-            connection.workers.run(abandon)
+            # The request may have taken effect.
+            connection.withdraw(
+                connection.locks.ReleaseLock, locks_pb2.ReleaseLockRequest(name=self.name, holder=holder)
+            )
             raise
 
-    def _poll(self, request: locks_pb2.AcquireLockRequest, end: float, deadline: float) -> HeldLock | None:
+    def _poll(
+        self, request: locks_pb2.AcquireLockRequest, long_ttl: timedelta | None, end: float, deadline: float
+    ) -> HeldLock | None:
         """Repeats a long poll. The holder's id keeps its position among the waiters."""
         connection, backoff, limit = self._connection, Backoff(), ATTEMPT_TIMEOUT
         while (sent_at := time.monotonic()) < deadline:
@@ -206,7 +211,14 @@ class Lock:
             request.wait.FromTimedelta(timedelta(seconds=max(min(end - sent_at, _WAIT_ROUND), 0)))
             try:
                 response = connection.request(connection.locks.AcquireLock, request, min(deadline - sent_at, limit))
+                if response.acquired and long_ttl is not None:
+                    if (left := min(deadline - time.monotonic(), limit)) <= 0:
+                        break
+                    renewal = locks_pb2.RenewLockRequest(name=self.name, token=response.lock.token, ttl=long_ttl)
+                    response.lock.ttl.CopyFrom(connection.request(connection.locks.RenewLock, renewal, left).ttl)
             except SynodError as error:
+                if error.reason == Reason.LEASE_LOST:
+                    continue  # The first TTL ended before the renewal.
                 limit = next_timeout(limit, error.reason)
                 delay, is_over = backoff.next(), is_final(error) if end == math.inf else not is_retryable(error)
                 if is_over or time.monotonic() + delay >= deadline:

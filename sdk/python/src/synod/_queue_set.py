@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from synod import _validate
-from synod._claims import ClaimSources
+from synod._claims import Claim, ClaimSources
 from synod._connection import Connection
 from synod._job import MAX_JOBS, Job, decode_jobs
 from synod._signals import stop_on_signal
@@ -57,14 +57,17 @@ class QueueSet:
         """Leases up to `max` jobs (1 to 1,000) of one queue. If there is none it waits for up to `wait`, and then returns
         an empty list. `timeout` includes the wait; by default it is `wait` plus the client's.
 
-        If a response is lost, its jobs are delivered again when their leases expire."""
+        A lost response uses no attempt of a job: the retry gets the same jobs."""
         count, wait = _validate.integer("max", max, 1, MAX_JOBS), _validate.seconds("wait", wait, allow_zero=True)
         timeout = self._connection.timeout(timeout) + (wait if timeout is None else 0)
         start, wait = time.monotonic(), min(wait, 0.9 * timeout)
         elapsed = 0.0
-        while True:
-            request = self._sources.request(count, min(wait - elapsed, _WAIT_ROUND))
-            response = self._connection.request(self._connection.queues.Claim, request, timeout - elapsed)
-            elapsed = time.monotonic() - start
-            if response.jobs or elapsed >= wait:
-                return decode_jobs(self._connection, response)
+        with Claim(self._connection, self._sources) as claim:
+            while True:
+                request = claim.request(count, min(wait - min(elapsed, wait), _WAIT_ROUND))
+                response = self._connection.request(self._connection.queues.Claim, request, timeout - elapsed)
+                claim.note_response(response)
+                elapsed = time.monotonic() - start
+                # A used id says nothing about the jobs that are available.
+                if response.jobs or elapsed >= (timeout if response.id_used else wait):
+                    return decode_jobs(self._connection, response)

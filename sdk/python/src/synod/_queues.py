@@ -145,10 +145,11 @@ class Queue(QueueSet):
     def create(
         self, query: Query, *, after: int | None = None, timeout: float | None = None, **options: Unpack[QueueOptions]
     ) -> bool:
-        """Creates the queue, or sets the given `QueueOptions`. Returns whether this request created it. In a new queue,
-        only entries after the index `after` are jobs; by default all that the log has.
+        """Creates the queue, or adds `query` to its own and sets the given `QueueOptions`. Returns whether this request
+        created it. Only entries after the index `after` become jobs; by default all that the log has.
 
-        Fails with CONFLICT/QUEUE if the queue has another `order_by`, or if `query` is none of its last eight."""
+        Fails with CONFLICT/QUEUE if the queue has another `order_by`. Without `after`, it also does if a new queue would
+        repeat the finished jobs of another, or if the log has entries of an added type."""
         config = _config(encode_query("query", query), options)
         after = _validate.optional_integer("after", after)
         request = queues_pb2.CreateQueueRequest(name=self.name, config=config, after=after)

@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from synod import _validate
-from synod._claims import ClaimSources
+from synod._claims import Claim, ClaimSources
 from synod._connection import Connection, next_timeout
 from synod._errors import (
     AttemptError,
@@ -26,7 +26,7 @@ from synod._retry import Backoff
 from synod._threads import logger
 from synod.v1 import queues_pb2
 
-#: Seconds that a claim waits. A cancelled claim could waste an attempt of a job, so a worker that stops waits for it.
+#: Seconds that a claim waits. A worker that stops waits for the response.
 _CLAIM_WAIT = 1
 _CLAIM_TIMEOUT = 5.0
 #: The member keeps at most this much of an error.
@@ -63,13 +63,14 @@ class Worker:
         """Works until it should stop or a claim fails permanently, then waits for the running handlers."""
         self._should_stop = should_stop
         try:
-            self._claim_until_stopped()
+            with Claim(self._connection, self._sources) as claim:
+                self._claim_until_stopped(claim)
         finally:
             self._should_stop = lambda: True
             with self._finished:
                 self._finished.wait_for(lambda: not self._running)
 
-    def _claim_until_stopped(self) -> None:
+    def _claim_until_stopped(self, claim: Claim) -> None:
         connection, scope, backoff, is_failing = self._connection, self._connection.scope(), Backoff(), False
         timeout = _CLAIM_TIMEOUT
         while True:
@@ -78,7 +79,7 @@ class Worker:
                 free = min(self._concurrency - self._running, MAX_JOBS)
             if self._should_stop():
                 return
-            request = self._sources.request(free, _CLAIM_WAIT)
+            request = claim.request(free, _CLAIM_WAIT)
             sent_at = time.monotonic()
             try:
                 response = connection.attempt(scope, connection.queues.Claim, request, timeout)[0]
@@ -94,6 +95,7 @@ class Worker:
                 scope.sleep(backoff.next(failed.retry_after))
                 continue
             backoff, is_failing = Backoff(), False
+            claim.note_response(response)
             leased_at = sent_at + response.waited.ToTimedelta().total_seconds()
             for job in decode_jobs(connection, response):
                 with self._finished:

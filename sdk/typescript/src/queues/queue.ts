@@ -21,7 +21,7 @@ import { QueueSet } from "./set.js";
 
 /** The configuration of a queue. Durations are milliseconds. */
 export interface QueueConfig {
-  /** The entries that are jobs. Only `Queue.update` changes it. */
+  /** The entries that are jobs. Only `Queue.update` narrows it. */
   query: Query;
   /** How long a worker has for a job unless it extends the lease: 1 s to 24 h; by default 30 s. */
   lease: number;
@@ -64,7 +64,7 @@ export type UpdateQueueOptions = RequestOptions & { [K in keyof QueueConfig]?: Q
 
 /** The options of `Queue.create`. */
 export type CreateQueueOptions = Omit<UpdateQueueOptions, "query" | "after"> & {
-  /** Only entries after this index are jobs; by default all that the log has. It is ignored if the queue exists. */
+  /** Only entries after this index are jobs; by default all that the log has. In an existing queue, it is for the added query. */
   after?: number | undefined;
 };
 
@@ -173,8 +173,9 @@ export class Queue extends QueueSet {
   }
 
   /**
-   * Creates the queue, or sets the given options, and resolves to whether this request created it. Fails with `CONFLICT/QUEUE` if
-   * the queue has another `orderBy`, or if `query` is none of its last eight.
+   * Creates the queue, or adds `query` to its own and sets the given options. Resolves to whether this request created it. Fails
+   * with `CONFLICT/QUEUE` if the queue has another `orderBy`. Without `after`, it also does if a new queue would repeat the
+   * finished jobs of another, or if the log has entries of an added type.
    */
   async create(query: Query, options?: CreateQueueOptions): Promise<boolean> {
     const { timeout, signal, after = null, jobTimeout = null, ...rest } = validate.options(options, CREATE_OPTIONS);

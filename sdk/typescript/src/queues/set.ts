@@ -4,7 +4,7 @@ import { REQUEST_OPTIONS, type RequestOptions } from "../context.js";
 import * as validate from "../validate.js";
 import { now } from "../wait.js";
 import { decodeJobs, type Job, MAX_JOBS } from "./job.js";
-import { ClaimSources } from "./sources.js";
+import { Claim, ClaimSources } from "./sources.js";
 import { type Handler, Worker } from "./worker.js";
 
 /** How long one request waits for a job; well below the timeout of an attempt. */
@@ -56,15 +56,21 @@ export class QueueSet {
     await new Worker(this.#channel, this.#sources, handler, signal).run(concurrency);
   }
 
-  /** Leases jobs of one queue; none if the wait has passed. If a response is lost, its jobs return when their leases expire. */
+  /** Leases jobs of one queue; none if the wait has passed. A lost response uses no attempt of a job. */
   async claim(options?: ClaimOptions): Promise<Job[]> {
     const { context } = this.#channel;
     const { max = 1, wait = 0, timeout = wait + context.timeout, signal } = validate.options(options, CLAIM_OPTIONS);
     const [end, deadline] = [now() + Math.min(wait, 0.9 * timeout), now() + timeout];
-    for (;;) {
-      const request = this.#sources.request(max, Math.max(Math.min(end - now(), WAIT_ROUND), 0));
-      const response = await this.#channel.request("Queues/Claim", request, { timeout: deadline - now(), signal });
-      if (response.jobs?.length || now() >= end) return decodeJobs(context, response);
+    const claim = new Claim(this.#sources);
+    try {
+      for (;;) {
+        const request = claim.request(max, Math.max(Math.min(end - now(), WAIT_ROUND), 0));
+        const response = await this.#channel.request("Queues/Claim", request, { timeout: deadline - now(), signal });
+        claim.noteResponse(response);
+        if (response.jobs?.length || (now() >= end && !response.idUsed)) return decodeJobs(context, response);
+      }
+    } finally {
+      await claim.close(this.#channel);
     }
   }
 }

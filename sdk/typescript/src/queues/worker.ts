@@ -15,9 +15,9 @@ import { Notifier, now, sleep } from "../wait.js";
 import { fromMilliseconds, toMilliseconds } from "../wire/codec.js";
 import type { SettleRequest } from "../wire/messages.js";
 import { decodeJobs, type Job, MAX_JOBS, Snooze, shortenError } from "./job.js";
-import type { ClaimSources } from "./sources.js";
+import { Claim, type ClaimSources } from "./sources.js";
 
-/** How long a claim waits. A cancelled claim could waste an attempt of a job, so a worker that stops waits for it. */
+/** How long a claim waits. A worker that stops waits for the response. */
 const CLAIM_WAIT = 1_000;
 const CLAIM_TIMEOUT = 5_000;
 /** The part of a lease that a handler may use. The rest is its time to stop, and covers the drift of the clocks. */
@@ -55,21 +55,22 @@ export class Worker {
 
   /** Works until `stop` aborts or a claim fails permanently, then waits for the running handlers. */
   async run(concurrency: number): Promise<void> {
+    const claim = new Claim(this.#sources);
     try {
       while (!this.#isStopping) {
         if (this.#running >= concurrency) await this.#finished.wait([]);
-        else await this.#claim(concurrency - this.#running);
+        else await this.#claim(claim, concurrency - this.#running);
       }
     } finally {
       this.#hasEnded = true;
+      await claim.close(this.#channel);
       while (this.#running > 0) await this.#finished.wait([]);
     }
   }
 
   /** Starts the jobs of one claim, which is retried without a limit. */
-  async #claim(free: number): Promise<void> {
+  async #claim(claim: Claim, free: number): Promise<void> {
     const { context } = this.#channel;
-    const request = this.#sources.request(Math.min(free, MAX_JOBS), CLAIM_WAIT);
     let hasWarned = false;
     const shouldRetry = (error: SynodError): boolean => {
       if (!isReconnectable(error)) return false;
@@ -82,7 +83,9 @@ export class Worker {
       if (this.#isStopping) return;
       context.throwIfClosing();
       const sentAt = now();
+      const request = claim.request(Math.min(free, MAX_JOBS), CLAIM_WAIT);
       const { response } = await this.#channel.unary("Queues/Claim", request, this.#claimTimeout);
+      claim.noteResponse(response);
       const leasedAt = sentAt + toMilliseconds(response.waited ?? {});
       for (const job of decodeJobs(context, response)) void this.#process(job, leasedAt);
     });
