@@ -87,6 +87,29 @@ class TestStore(Store):
         return super().apply(entry)
 
 
+class RecordingModel:
+    """A read model in memory. Its rival stores a position just before the first batch."""
+
+    def __init__(self, args):
+        self.rival = args.get("rival")
+        self.result = {"position": args.get("position", ""), "entries": [], "redacted": [], "sizes": []}
+        if args.get("redact"):
+            self.redact = lambda entries: self.result["redacted"].extend(map(entry_json, entries))
+
+    def position(self):
+        return self.result["position"]
+
+    def apply(self, batch):
+        self.result["position"], self.rival = self.rival or self.position(), None
+        if batch.previous != self.position():
+            return False
+        self.result["position"] = batch.position
+        if batch.entries:
+            self.result["entries"] += map(entry_json, batch.entries)
+            self.result["sizes"].append(len(batch.entries))
+        return True
+
+
 def buffer(value):
     """A payload as a mutable buffer; an invalid one as it is."""
     if isinstance(value, dict):
@@ -398,6 +421,11 @@ class Adapter:
         for name in args.keys() & {"ack", "lease"}:
             given[name] = [self._jobs[receipt] for receipt in args[name]]
         return given
+
+    async def project(self, args):
+        model, query = RecordingModel(args), query_of(args["query"])
+        await invoke(args, self._log(args).project, query, model, consumer=args.get("name"), until="tail")
+        return model.result
 
     async def decide(self, args):
         """The call gets only the key, and the decision returns the other options."""

@@ -32,6 +32,7 @@ mod offline;
 mod peer_port;
 mod random_calls;
 mod read_errors;
+mod read_model;
 mod recovery;
 mod remote;
 mod scrub;

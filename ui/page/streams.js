@@ -54,7 +54,8 @@ function typesPanel(page) {
 
 const span = (ms) => duration(ms / 1000);
 
-function describeRule({ types, category, max_age_ms: age, max_idle_ms: idle, keep_last: last }) {
+function describeRule({ types, category, max_age_ms: age, max_idle_ms: idle, keep_last: last, truncate }) {
+  if (truncate) return element("div", {}, element("code", {}, printable(category ? `${category}:*` : "other streams")), " as the default");
   const lifetime = age ? `for ${span(age)}` : idle ? `until idle for ${span(idle)}` : last ? `the last ${count(last)} of each stream` : "forever";
   return element("div", {}, element("code", {}, printable(category ? `${category}:*` : types.join(", "))), ` ${lifetime}`);
 }
@@ -81,7 +82,7 @@ function retentionPanel({ history, settings } = {}) {
   const bounds = [age && span(age), entries && `${count(entries)} entries`, size && bytes(size)].filter(Boolean);
   return panel("Retention", grace ? badge(`stricter rules apply in ${span(grace)}`, "warning") : null, facts([
     ["Rules", policy?.rules.length ? policy.rules.map(describeRule) : "None"],
-    ["Default", bounds.join(", ") || "Forever"],
+    ["Default", [bounds.join(", ") || "Forever", ...(history.streams_exceed_retention ? [" ", badge("streams without a rule exceed it", "warning")] : [])]],
     ["History", `${bytes(history.bytes)} in ${count(history.files)} files, up to index ${count(history.sealed_through)}`],
     ["Tiering", describeTiering(history.tiering)],
     ["Purge", purge.purged_through >= purge.deleted_through ? "Nothing to purge" : printable(`Waits for ${purge.waits_for.join("; ")}`)],

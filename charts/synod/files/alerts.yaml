@@ -176,6 +176,13 @@ groups:
         annotations:
           summary: Erased data of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is on the volumes after its deadline.
           description: The status says what the purge waits for.
+      - alert: SynodRetentionNotMet
+        expr: max by (namespace, paxoscluster) (synod_streams_exceed_retention) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Streams keep {{ $labels.namespace }}/{{ $labels.paxoscluster }} beyond its default retention.
+          description: Give their categories a retention rule, which may keep them forever.
       - alert: SynodLeaderUnstable
         expr: >-
           max by (namespace, paxoscluster) (changes(synod_fencing_epoch[30m])) > 5

@@ -77,7 +77,7 @@ const CLASSES: &[(&str, &str, FieldClass)] = &[
     ("access.grants.quota", "retentionHold", Delayed),
     ("backup", "keep", Delayed),
     ("retention", "maxAge maxBytes maxEntries gracePeriod deduplicationWindow", Delayed),
-    ("retention.rules", "types category keep keepLast maxAge maxIdle", Delayed),
+    ("retention.rules", "types category keep keepLast maxAge maxIdle truncate", Delayed),
     ("queues", "name types tags categories allEntries runRedacted", Confirmed),
     ("queues.start", "at queue", Confirmed),
     ("restoreFrom", "clusterId branch standby", Confirmed),

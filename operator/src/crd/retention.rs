@@ -4,7 +4,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// How much of the log is kept. The fields `max...` are the default, for entries without a rule.
+/// How much of the log is kept. The fields `max...` are the default retention, for entries without tags and truncated streams.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Retention {
@@ -57,13 +57,14 @@ pub struct Retention {
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("has(self.types) != has(self.category)").message("give either types or a category"),
-    validation = Rule::new("[has(self.maxAge), has(self.maxIdle), has(self.keepLast), has(self.keep)].exists_one(given, given)").message(
-        "give exactly one of maxAge, maxIdle, keepLast and keep"
+    validation = Rule::new("has(self.types) ? !has(self.category) : has(self.category) || has(self.truncate)").message("give either types or a category"),
+    validation = Rule::new("[has(self.maxAge), has(self.maxIdle), has(self.keepLast), has(self.keep), has(self.truncate) && self.truncate].exists_one(given, given)").message(
+        "give exactly one of maxAge, maxIdle, keepLast, keep and truncate"
     ),
     validation = Rule::new("has(self.category) || !(has(self.maxIdle) || has(self.keepLast))").message(
         "maxIdle and keepLast apply to streams: give a category, not types"
-    )
+    ),
+    validation = Rule::new("!(has(self.types) && has(self.truncate))").message("truncate applies to streams: give a category, not types")
 )]
 pub struct RetentionRule {
     /// It governs the entries of these types, whatever their streams.
@@ -94,6 +95,9 @@ pub struct RetentionRule {
     /// `forever` keeps the entries until they are deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keep: Option<Keep>,
+    /// Puts the category under the default retention; without a category, all streams that have no other rule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub truncate: Option<bool>,
 }
 
 /// The value of `keep`.
@@ -135,4 +139,7 @@ pub struct RetentionStatus {
     /// Whether a deletion is older than `purgeWithin`, and not purged.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub purge_overdue: bool,
+    /// Whether streams without a rule keep the log from meeting the default retention.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub streams_exceed_retention: bool,
 }

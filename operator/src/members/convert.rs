@@ -212,21 +212,24 @@ fn retention_status(history: &wire::HistoryStatus) -> RetentionStatus {
         archive_purged_through: purge.archive_purged_through.map(number),
         purge_waits_for: purge.waits_for,
         purge_overdue: purge.overdue,
+        streams_exceed_retention: history.streams_exceed_retention,
     }
 }
 
 fn policy_from_proto(policy: wire::RetentionPolicy) -> Result<Policy, PolicyError> {
     let rules = policy.rules.into_iter().map(|rule| {
-        let wire::RetentionRule { types, category, max_age_ms, max_idle_ms, keep_last, forever } = rule;
-        RuleFields { types, category, max_age_ms, max_idle_ms, keep_last, forever }
+        let wire::RetentionRule { types, category, max_age_ms, max_idle_ms, keep_last, forever, truncate } =
+            rule;
+        RuleFields { types, category, max_age_ms, max_idle_ms, keep_last, forever, truncate }
     });
     Policy::from_fields(rules, policy.grace_period_ms, policy.purge_within_ms)
 }
 
 fn policy_to_proto(policy: &Policy) -> wire::RetentionPolicy {
     let rules = policy.rules.iter().map(|rule| {
-        let RuleFields { types, category, max_age_ms, max_idle_ms, keep_last, forever } = rule.into();
-        wire::RetentionRule { types, category, max_age_ms, max_idle_ms, keep_last, forever }
+        let RuleFields { types, category, max_age_ms, max_idle_ms, keep_last, forever, truncate } =
+            rule.into();
+        wire::RetentionRule { types, category, max_age_ms, max_idle_ms, keep_last, forever, truncate }
     });
     wire::RetentionPolicy {
         rules: rules.collect(),

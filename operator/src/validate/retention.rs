@@ -16,6 +16,7 @@ pub(super) fn policy(spec: Option<&Retention>) -> Result<Policy, PolicyError> {
             // A negative number is as invalid as 0.
             keep_last: rule.keep_last.map(|count| count.try_into().unwrap_or(0)),
             forever: rule.keep.is_some(),
+            truncate: rule.truncate == Some(true),
         });
     }
     let grace_period = parse_millis("gracePeriod", spec.grace_period.as_deref())?;

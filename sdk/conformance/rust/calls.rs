@@ -5,6 +5,7 @@ use crate::coordination::{Coordination, schedule_call};
 use crate::decisions::decide;
 use crate::machine::TestMachine;
 use crate::problem::Problem;
+use crate::projections::project;
 use crate::queues::Queues;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::{Mutex, MutexGuard};
@@ -88,6 +89,7 @@ impl Adapter {
         let result = async {
             match call.split_once('_').map_or(call, |(group, _)| group) {
                 "append" => self.append(&arguments).await,
+                "project" => project(&self.client(&arguments)?, &arguments).await,
                 "decide" => {
                     decide(&self.client(&arguments)?, &arguments, self.append_options(&arguments)?).await
                 }

@@ -11,7 +11,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 use synod_client::{
     Client, LockEvent, LockGuard, LockHolder, LockOptions, LockState, LockToken, MissedTicks, RequestError,
-    Row, Schedule, ScheduleConfig, TableEvent,
+    Row, RowChange, Schedule, ScheduleConfig, TableEvent,
 };
 
 const MISSED_TICKS: [(&str, MissedTicks); 3] =
@@ -167,8 +167,14 @@ fn apply(event: TableEvent, values: &mut Map<String, Value>) -> Value {
         TableEvent::Snapshot(rows) => {
             *values = rows.into_iter().map(|row| (row.key, text(&row.value))).collect()
         }
-        TableEvent::Put(row) => drop(values.insert(row.key, text(&row.value))),
-        TableEvent::Delete { key, .. } => drop(values.remove(&key)),
+        TableEvent::Changes(changes) => {
+            for change in changes {
+                match change {
+                    RowChange::Put(row) => drop(values.insert(row.key, text(&row.value))),
+                    RowChange::Delete { key, .. } => drop(values.remove(&key)),
+                }
+            }
+        }
         TableEvent::Stale | TableEvent::Resumed => {}
     }
     json!({"reset": reset, "stale": stale, "values": values})

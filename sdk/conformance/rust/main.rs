@@ -9,6 +9,7 @@ mod decisions;
 mod kv;
 mod machine;
 mod problem;
+mod projections;
 mod queues;
 
 use calls::Adapter;

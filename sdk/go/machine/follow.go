@@ -129,7 +129,7 @@ func (r *Replica[R]) apply(entry synod.Entry) error {
 func (r *Replica[R]) subscribe(ctx context.Context) (*synod.Subscription, error) {
 	options := []synod.SubscribeOption{synod.Raw}
 	if r.set.query != nil {
-		options = append(options, *r.set.query, synod.Notices())
+		options = append(options, *r.set.query)
 	}
 	return r.client.Subscribe(ctx, synod.FromIndex(r.Applied()+1), options...)
 }

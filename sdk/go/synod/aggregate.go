@@ -3,6 +3,7 @@ package synod
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"synod.dev/sdk/go/synodpb"
 )
@@ -20,10 +21,8 @@ type Snapshot[S any] struct {
 	State S
 	// Version is the index of its last entry; 0 if there is none.
 	Version uint64
-	// LogID is the log that the version belongs to.
-	LogID string
-	// Through is the index of the log at which the state was current; 0 if that was not stored.
-	Through uint64
+	// Position is where the stream was read: an opaque text, by which the log tells whether the state is still valid.
+	Position string
 }
 
 // Decision is the result of [Aggregate.Decide].
@@ -44,36 +43,29 @@ func (a Aggregate[S]) Fold(ctx context.Context, stream *Stream, snapshot *Snapsh
 	if stream == nil || a.Evolve == nil {
 		return Snapshot[S]{}, nilArgument("stream or Evolve")
 	}
-	logID, err := stream.client.LogID(ctx)
-	if err != nil {
-		return Snapshot[S]{}, err
-	}
-	if snapshot != nil && snapshot.LogID == logID && snapshot.Version > 0 {
-		set, err := loadOptions(ctx, stream.Query(), FromIndex(max(snapshot.Through, snapshot.Version)+1))
+	if snapshot != nil && snapshot.Position != "" && snapshot.Version > 0 {
+		set, err := loadOptions(ctx, stream.Query(), FromIndex(snapshot.Version+1))
 		if err != nil {
 			return Snapshot[S]{}, err
 		}
-		found, err := stream.client.readState(ctx, set, "")
+		found, err := stream.client.readState(ctx, set, snapshot.Position)
 		switch err = cmp.Or(err, found.checkStart()); {
 		case err == nil:
 			return a.evolveAll(*snapshot, found)
-		case !isOutOfDate(err):
+		case !canReload(err) && !errors.Is(err, ErrOtherLog):
 			return Snapshot[S]{}, err
-		case !*failed(err).canReload:
-			return Snapshot[S]{}, local(ErrCompacted, "the stream, or entries that the snapshot lacks, may have expired: fold "+
-				"without the snapshot for the state of what remains")
 		}
 	}
 	found, err := stream.client.load(ctx, stream.Query(), nil)
 	if err != nil {
 		return Snapshot[S]{}, err
 	}
-	return a.evolveAll(a.start(logID), found)
+	return a.evolveAll(a.start(), found)
 }
 
 // start returns the snapshot of a stream without entries.
-func (a Aggregate[S]) start(logID string) Snapshot[S] {
-	start := Snapshot[S]{LogID: logID}
+func (a Aggregate[S]) start() Snapshot[S] {
+	var start Snapshot[S]
 	if a.Initial != nil {
 		start.State = a.Initial()
 	}
@@ -81,7 +73,7 @@ func (a Aggregate[S]) start(logID string) Snapshot[S] {
 }
 
 func (a Aggregate[S]) evolveAll(result Snapshot[S], found matches) (_ Snapshot[S], err error) {
-	result.Through = found.through
+	result.Position = found.position
 	for _, entry := range found.entries {
 		result.Version = entry.Index
 		if result.State, err = a.Evolve(result.State, entry); err != nil {
@@ -170,13 +162,12 @@ func (a Aggregate[S]) DecideChange(
 	return call.run(ctx, retries)
 }
 
-// firstResult returns the append that has used the command's key, or zero. The lookup includes the index through of the
-// load, so the command is never decided on a state that has its own entries.
-func (s *Stream) firstResult(ctx context.Context, set *appendOptions, through uint64) (Appended, error) {
+// firstResult returns the append that has used the command's key, or zero. The lookup includes all that the client has
+// read, so the command is never decided on a state that has its own entries.
+func (s *Stream) firstResult(ctx context.Context, set *appendOptions) (Appended, error) {
 	if set.key == nil {
 		return Appended{}, nil
 	}
-	s.client.NotBefore(through)
 	key := &synodpb.IdempotencyKey{Key: []byte(*set.key), MintedAt: set.mintedAt}
 	request := &synodpb.LookupKeyRequest{Key: key, Stream: s.tag, Consistency: s.client.wire(Sequential)}
 	response, err := retry(ctx, s.client, s.client.log.LookupKey, request)

@@ -56,8 +56,8 @@ func (c *command[S]) run(ctx, retries context.Context) (Decision[S], error) {
 	if c.known, _, err = c.stream.refresh(ctx, remembered); err != nil {
 		return Decision[S]{}, err
 	}
-	if remembered.position != "" {
-		cache.record(!c.wasStale && c.known.position != "" && c.known.version() == remembered.version())
+	if remembered.isCacheable {
+		cache.record(!c.wasStale && c.known.isCacheable && c.known.version() == remembered.version())
 	}
 	if err := c.foldFrom(0); err != nil {
 		return Decision[S]{}, err
@@ -98,7 +98,7 @@ func (c *command[S]) hasFurtherConditions(change Change) bool {
 func (c *command[S]) attemptUntil(ctx, retries context.Context) (Decision[S], error) {
 	delays := backoff{next: firstConflictDelay, most: maxConflictDelay}
 	for isFirst := true; ; isFirst = false {
-		if first, err := c.stream.firstResult(ctx, &c.set, c.current.Through); err != nil || first.Duplicate {
+		if first, err := c.stream.firstResult(ctx, &c.set); err != nil || first.Duplicate {
 			return Decision[S]{c.current, first}, err
 		}
 		change, err := c.change()
@@ -110,7 +110,7 @@ func (c *command[S]) attemptUntil(ctx, retries context.Context) (Decision[S], er
 			return Decision[S]{c.current, appended}, err
 		}
 		// The position may have been the cause, and a state that was just read needs none.
-		c.shouldKeep, c.known.position = false, ""
+		c.shouldKeep, c.known.isCacheable = false, false
 		if err := c.reload(ctx); err != nil {
 			return Decision[S]{}, err
 		}
@@ -136,9 +136,9 @@ func (c *command[S]) reload(ctx context.Context) (err error) {
 // foldFrom applies the known entries from a position on. From 0, it begins with a new state.
 func (c *command[S]) foldFrom(position int) (err error) {
 	if position == 0 {
-		c.current = c.aggregate.start(c.stream.client.binding.get())
+		c.current = c.aggregate.start()
 	}
-	c.current.Version, c.current.Through = c.known.version(), c.known.through
+	c.current.Version, c.current.Position = c.known.version(), c.known.position
 	for _, entry := range c.known.entries[position:] {
 		if c.shouldKeep {
 			entry = entry.clone()
@@ -163,7 +163,7 @@ func (c *command[S]) append(ctx context.Context, change Change) (Appended, error
 	c.shouldKeep = c.shouldKeep && !c.hasFurtherConditions(change)
 	expect := func(set *appendOptions) {
 		set.stream, set.version = &c.stream.tag, &c.current.Version
-		if c.shouldKeep {
+		if c.shouldKeep && c.known.isCacheable {
 			set.position = c.known.position
 		}
 	}

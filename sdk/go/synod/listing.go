@@ -3,6 +3,7 @@ package synod
 import (
 	"cmp"
 	"context"
+	"errors"
 	"math"
 	"time"
 
@@ -33,8 +34,21 @@ type StreamInfo struct {
 	Time time.Time
 }
 
-// Streams returns the streams that have entries, in the byte order of their names. A long list is not one view of the log.
+// Streams returns the streams that have entries, in the byte order of their names. All pages show the log at one index.
 func (c *Client) Streams(ctx context.Context, options ListOptions) ([]StreamInfo, error) {
+	return listAtOneIndex(func() ([]StreamInfo, error) { return c.streamPages(ctx, options) })
+}
+
+// listAtOneIndex begins again once if the log has removed a part of the state that the first page showed.
+func listAtOneIndex[T any](list func() ([]T, error)) ([]T, error) {
+	items, err := list()
+	if errors.Is(err, ErrCompacted) {
+		return list()
+	}
+	return items, err
+}
+
+func (c *Client) streamPages(ctx context.Context, options ListOptions) ([]StreamInfo, error) {
 	var category string
 	if options.Category != nil {
 		if category = *options.Category; category == "" {
@@ -47,9 +61,9 @@ func (c *Client) Streams(ctx context.Context, options ListOptions) ([]StreamInfo
 	}
 	var streams []StreamInfo
 	wanted := cmp.Or(options.Limit, math.MaxUint64)
-	for after := options.After; ; {
+	for after, position := options.After, ""; ; {
 		page, err := retry(ctx, c, c.log.ListStreams, &synodpb.ListStreamsRequest{
-			Category: category, After: after, Consistency: c.wire(options.Consistency),
+			Category: category, After: after, Position: position, Consistency: c.wire(options.Consistency),
 			Limit: uint32(min(wanted-uint64(len(streams)), pageNames)),
 		})
 		if err != nil {
@@ -59,7 +73,7 @@ func (c *Client) Streams(ctx context.Context, options ListOptions) ([]StreamInfo
 			c.NotBefore(wire.GetVersion())
 			streams = append(streams, StreamInfo{Name: wire.GetName(), Version: wire.GetVersion(), Time: wire.GetTime().AsTime()})
 		}
-		if after = page.GetNext(); after == "" || uint64(len(streams)) >= wanted {
+		if after, position = page.GetNext(), page.GetPosition(); after == "" || uint64(len(streams)) >= wanted {
 			return streams, nil
 		}
 	}

@@ -32,6 +32,14 @@ func (c *Client) LogID(ctx context.Context) (string, error) {
 	}, &synodpb.ServerInfoRequest{})
 }
 
+// Position is how far a state machine that stores its own state has come.
+type Position struct {
+	// LogID is the log that the index belongs to.
+	LogID string
+	// Index is that up to which every match is in the state.
+	Index uint64
+}
+
 // CheckPosition returns [ErrOtherLog] unless the position belongs to this log, or to one from which it has taken over by
 // switchovers, which keep indexes valid. A position beyond the end of the log does not belong to it.
 func (c *Client) CheckPosition(ctx context.Context, position Position) error {

@@ -64,35 +64,52 @@ func TestSnapshotIsUsedOnlyWhileItIsValid(t *testing.T) {
 	marked := orPanic(counter.Fold(ctx, stream, nil))
 	marked.State = 100
 	orPanic(stream.Append(ctx, nil))
-	assertPrints(t, "101 2", fold(marked), fold(synod.Snapshot[int]{State: 100, Version: 1, LogID: "other"}))
+	assertPrints(t, "101 0", fold(marked), orPanic(counter.Fold(ctx, synodtest.Start(t, 1).Client(0).Stream("a"), &marked)).State)
 	orPanic(stream.Delete(ctx))
 	orPanic(stream.Append(ctx, nil))
 	assertPrints(t, "1", fold(marked))
 }
 
-func TestProjectionResumesAtItsPosition(t *testing.T) {
-	ctx, client := t.Context(), synodtest.Start(t, 1).Client(0)
-	orPanic(client.Stream("a").AppendMany(ctx, make([]synod.NewEntry, 1200)))
-	orPanic(client.Append(ctx, nil))
-	first, stop := context.WithCancel(ctx)
+// memoryModel has the indexes of its entries.
+type memoryModel struct {
+	position string
+	indexes  []uint64
+}
+
+func (m *memoryModel) projection(query synod.Query) synod.Projection {
+	return synod.Projection{
+		Query: query, Consumer: "report",
+		Position: func() (string, error) { return m.position, nil },
+		Apply: func(batch synod.Batch) (bool, error) {
+			for _, entry := range batch.Entries {
+				m.indexes = append(m.indexes, entry.Index)
+			}
+			m.position = batch.Position
+			return true, nil
+		},
+	}
+}
+
+func TestProjectionContinuesAfterARestartOfItsMember(t *testing.T) {
+	cluster := synodtest.Start(t, 1)
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
-	projection, count := synod.Projection{Query: synod.Tags("a"), Consumer: "report"}, uint64(0)
-	projection.Apply = func(entries []synod.Entry, position synod.Position) error {
-		for _, entry := range entries {
-			count++
-			assertPrints(t, "true true", entry.Index == count, len(entries) <= 500)
+	client, model := cluster.Client(0), &memoryModel{}
+	orPanic(client.Stream("a").Append(ctx, nil))
+	projection := model.projection(synod.Tags("a"))
+	apply := projection.Apply
+	projection.Apply = func(batch synod.Batch) (bool, error) {
+		if batch.Previous == "" {
+			cluster.Kill(0)
+			cluster.Restart(0)
+			orPanic(client.Stream("a").Append(ctx, nil))
+		} else if batch.Through == 2 {
+			stop()
 		}
-		projection.Position = position
-		stop()
-		return nil
+		return apply(batch)
 	}
-	assertPrints(t, "true", errors.Is(client.Project(first, projection), context.Canceled))
-	for range 2 {
-		assertPrints(t, "<nil>", client.Project(ctx, projection, synod.UntilTail()))
-	}
-	assertPrints(t, "1200 1201", count, orPanic(client.Consumer("report").Get(ctx, synod.Linearizable)).Index)
-	projection.Position.LogID = "other"
-	assertPrints(t, "true", errors.Is(client.Project(ctx, projection), synod.ErrOtherLog))
+	assertPrints(t, "true", errors.Is(client.Project(ctx, projection), context.Canceled))
+	assertPrints(t, "[1 2] []", model.indexes, orPanic(client.Locks(t.Context(), synod.Linearizable)))
 }
 
 func TestLastEntriesAreFollowedByNewOnes(t *testing.T) {
@@ -112,7 +129,7 @@ func TestLastEntriesAreFollowedByNewOnes(t *testing.T) {
 }
 
 func TestLoopsStartAfterRetentionHasPassedATimer(t *testing.T) {
-	ctx, cluster := t.Context(), synodtest.Start(t, 1, synodtest.WithRetention("maxAge: 1d"))
+	ctx, cluster := t.Context(), synodtest.Start(t, 1, synodtest.WithRetention("{maxAge: 1d, rules: [{truncate: true}]}"))
 	client, day := cluster.Client(0), 24*time.Hour
 	stream := client.Stream("a")
 	appendAndExpire := func() {
@@ -134,8 +151,9 @@ func TestLoopsStartAfterRetentionHasPassedATimer(t *testing.T) {
 	}
 
 	var result error
-	projection := synod.Projection{Query: synod.Tags("a"), Consumer: "report"}
-	projection.Apply = func([]synod.Entry, synod.Position) error { return result }
+	projection := new(memoryModel).projection(synod.Tags("a"))
+	projection.Apply = func(synod.Batch) (bool, error) { return true, result }
+	projection.Reset = func(string) (bool, error) { panic("the log cannot rebuild the model") }
 	assertPrints(t, "true", errors.Is(client.Project(ctx, projection), synod.ErrCompacted))
 	// The second run is a rebuild, which fails before it has advanced the consumer.
 	for _, position := range []string{"4", "1"} {

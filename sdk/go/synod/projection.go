@@ -1,175 +1,290 @@
 package synod
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
 	"log/slog"
-	"slices"
 	"time"
+
+	"synod.dev/sdk/go/synodpb"
 )
 
 const (
+	// A batch with projectionBatch entries takes no further message.
 	projectionBatch = 500
-	// projectionLinger is how long a batch waits for more entries after its first.
+	// projectionLinger is how long a batch waits for more messages after its first.
 	projectionLinger = 10 * time.Millisecond
-	// projectionIdle is how often a projection without matches checks whether its position has moved.
-	projectionIdle = time.Second
-	// rebuildDelay is the pause before a projection is rebuilt, and between the attempts during an outage.
-	rebuildDelay = 200 * time.Millisecond
+	// projectionRetryDelay is the pause between two attempts.
+	projectionRetryDelay = 500 * time.Millisecond
+	// projectionReleaseTimeout bounds the release of the lock, which otherwise expires.
+	projectionReleaseTimeout = 5 * time.Second
 )
 
-// Position is how far a projection has come. Store it in the same transaction as the projection's data.
-type Position struct {
-	// LogID is the log that the index belongs to.
-	LogID string
-	// Index is that up to which every match is in the projection.
-	Index uint64
+// Batch is what a read model stores in one transaction.
+type Batch struct {
+	// Entries are the matches and tombstones of whole appends. There are none if only the position has moved.
+	Entries []Entry
+	// Previous is the position that the read model must have, and Position the one to store in its place.
+	Previous, Position string
+	// Through is the index up to which the read model then has every match.
+	Through uint64
 }
 
 // Projection describes a read model for [Client.Project].
 type Projection struct {
 	Query Query
-	// Apply gets at most 500 matches and the position after them. There are none if only the position has moved.
-	Apply func(entries []Entry, position Position) error
-	// Position is the stored one; the zero value begins with the first entry.
-	Position Position
-	// Consumer, if set, is registered and advanced, so that the log keeps entries and tombstones until Apply has them.
+	// Consumer, if set, is registered and advanced, so that the log keeps entries until Apply has them. The projection first
+	// waits for the lock of this name, so any number of processes can run it, and one writes. A remote client then needs
+	// the permissions "consume" and "lock".
 	Consumer string
-	// Reset, if set, deletes the data and the position of a projection that is out of date, which is then rebuilt. That is one
-	// that has missed a removal, or gets a redaction marker. Without Reset, it fails with [ErrCompacted].
-	Reset func() error
-	// RedactionMarkers says that Apply handles the entries with RedactionMarker itself.
-	RedactionMarkers bool
+	// Position returns the stored position; empty if there is none.
+	Position func() (string, error)
+	// Apply stores the entries and the position of a batch in one transaction if the stored position is batch.Previous,
+	// and returns whether it was.
+	Apply func(batch Batch) (bool, error)
+	// Redact removes what the model has copied from entries that an erasure has redacted since. It may get an entry twice,
+	// or one that the model never had. If it is nil, the projection stops at a redaction.
+	Redact func(entries []Entry) error
+	// Reset, if set, deletes the data and the position in one transaction if the position is previous, and returns whether
+	// it was. It is called only if the model has missed a removal, and the log can rebuild it.
+	Reset func(previous string) (bool, error)
 }
 
-// Project runs a projection until the context ends, or to an end such as [UntilTail]. Once it has started, it waits out
-// outages. It returns the error of Apply or of the subscription. After [ErrOtherLog] or [ErrCompacted], rebuild the
-// projection: empty it, and pass no position, which also moves the consumer back.
+// Project keeps a read model up to date until the context ends, or to an end such as [UntilTail]. Once it has started, it
+// waits out outages. It returns the errors of the projection's functions, [ErrOtherLog] after a restore, and [ErrCompacted]
+// if the model cannot be brought up to date.
 func (c *Client) Project(ctx context.Context, projection Projection, options ...SubscribeOption) error {
-	if projection.Apply == nil {
-		return nilArgument("Apply")
+	p := &projector{Projection: projection, client: c, consumer: c.Consumer(projection.Consumer)}
+	p.options.queries = []Query{projection.Query}
+	switch err := cmp.Or(validContext(ctx), p.options.apply(options)); {
+	case err != nil:
+		return err
+	case projection.Position == nil || projection.Apply == nil:
+		return nilArgument("Position or Apply")
+	case p.options.mode.has(Raw) || p.options.giveUpAfter != nil:
+		return invalid("Project takes neither Raw nor GiveUpAfter")
 	}
-	logID, err := c.LogID(ctx)
-	if err != nil {
+	// A wrong address fails here.
+	if _, err := c.LogID(ctx); err != nil {
 		return err
 	}
-	if projection.Position != (Position{}) {
-		if err := c.CheckPosition(ctx, projection.Position); err != nil {
-			return err
-		}
-	}
-	position, options := Position{logID, projection.Position.Index}, append(slices.Clip(options), projection.Query, Notices())
-	subscription, err := c.Subscribe(ctx, FromIndex(position.Index+1), options...)
+	ctx, unlink := linked(ctx, c.ctx)
+	defer unlink()
 	for {
-		if err == nil {
-			err = c.followProjection(ctx, projection, subscription, position)
-		}
-		if own, ok := err.(applyError); ok {
+		err := p.attempt(ctx)
+		if own, ok := err.(modelError); ok {
 			return own.error
 		}
-		if projection.Reset == nil || !errors.Is(err, ErrCompacted) {
+		switch {
+		case err == io.EOF:
+			return nil
+		case ctx.Err() != nil:
+			return interrupted(ctx)
+		case err != nil && failed(err).final():
 			return err
+		case err != nil:
+			slog.Warn("synod: the projection waits for the log", "error", err)
 		}
-		slog.Warn("synod: the projection is out of date", "error", err)
-		// The subscription comes first: data that the log cannot rebuild must not be deleted.
-		if subscription, err = c.resubscribe(ctx, options); err != nil {
-			return err
+		if !sleep(ctx, projectionRetryDelay) {
+			<-ctx.Done()
+			return interrupted(ctx)
 		}
-		if err := projection.Reset(); err != nil {
-			_ = subscription.Close()
-			return err
-		}
-		position.Index = 0
 	}
 }
 
-// applyError marks an error of the application, which never causes a rebuild.
-type applyError struct{ error }
+// modelError marks an error of the application, which causes neither a retry nor a reset.
+type modelError struct{ error }
 
-// resubscribe subscribes from the first index, and waits out an outage.
-func (c *Client) resubscribe(ctx context.Context, options []SubscribeOption) (*Subscription, error) {
-	for sleep(ctx, rebuildDelay) {
-		subscription, err := c.Subscribe(ctx, FromIndex(1), options...)
-		if err == nil || failed(err).final() {
-			return subscription, err
-		}
-		slog.Warn("synod: the projection waits for the log", "error", err)
+func fromModel(err error) error {
+	if err == nil {
+		return nil
 	}
-	return nil, interrupted(ctx)
+	return modelError{err}
 }
 
-func (c *Client) followProjection(ctx context.Context, projection Projection, subscription *Subscription, start Position) (err error) {
-	defer subscription.Close()
-	index, consumer := start.Index, c.Consumer(projection.Consumer)
-	var recorded uint64
-	if projection.Consumer != "" {
-		if recorded, err = registerProjection(ctx, consumer, index == 0); err != nil {
+// projector is one call of Project. Whatever interrupts it, it takes the lock again and continues at the stored position.
+type projector struct {
+	Projection
+	client   *Client
+	consumer *Consumer
+	options  subscribeOptions
+	// stored is the position of the read model, and recorded the index of its consumer.
+	stored   string
+	recorded uint64
+}
+
+// attempt holds the lock once. It returns [io.EOF] at the projection's end, and nil if another attempt must follow.
+func (p *projector) attempt(ctx context.Context) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if p.Consumer != "" {
+		lock, err := p.client.Lock(p.Consumer).Acquire(ctx)
+		if err != nil {
 			return err
 		}
+		context.AfterFunc(lock.Context(), cancel)
+		defer func() {
+			release, stop := context.WithTimeout(context.WithoutCancel(ctx), projectionReleaseTimeout)
+			defer stop()
+			_ = lock.Release(release)
+		}()
 	}
+	err := p.follow(ctx)
+	if failure, ok := err.(*Error); !ok || p.Reset == nil || !canReload(failure) {
+		return err
+	}
+	slog.Warn("synod: the read model is out of date, and is rebuilt", "error", err)
+	// From now on the log keeps what the rebuild needs.
+	if err := p.register(ctx, true); err != nil {
+		return err
+	}
+	_, err = p.Reset(p.stored)
+	return fromModel(err)
+}
+
+func (p *projector) follow(ctx context.Context) (err error) {
+	// Only now: the previous holder of the lock has moved the position.
+	if p.stored, err = p.Position(); err != nil {
+		return fromModel(err)
+	}
+	if err := p.register(ctx, p.stored == ""); err != nil {
+		return err
+	}
+	incoming := &messageMerger{messages: make(chan *subscribePage)}
+	go incoming.receive(ctx, p.client, p.request())
 	for {
-		entries, end := subscription.nextBatch(ctx)
-		if end != nil && end != io.EOF {
-			return end
-		}
-		if !projection.RedactionMarkers && slices.ContainsFunc(entries, func(entry Entry) bool { return entry.RedactionMarker }) {
-			return local(ErrCompacted, "an erasure has redacted entries that the projection may have: rebuild it, or handle "+
-				"redaction markers")
-		}
-		if through := subscription.Through(); through > index {
-			index = through
-			if err := projection.Apply(entries, Position{start.LogID, index}); err != nil {
-				return applyError{err}
-			}
-		}
-		if projection.Consumer != "" && recorded < index {
-			if recorded, err = consumer.Advance(ctx, index); err != nil {
-				if failure, ok := errors.AsType[*Error](err); !ok || failure.final() || ctx.Err() != nil {
-					return err
-				}
-				slog.Warn("synod: the consumer will be advanced later", "error", err)
-			}
-		}
-		if end != nil {
+		message := incoming.next()
+		if ctx.Err() != nil {
 			return nil
 		}
-	}
-}
-
-// registerProjection returns the consumer's index. A rebuild moves it back to the log's start, so that what it had missed
-// no longer counts.
-func registerProjection(ctx context.Context, consumer *Consumer, isRebuild bool) (uint64, error) {
-	registered, err := consumer.Register(ctx)
-	if err != nil || registered.Created || !isRebuild {
-		return registered.Index, err
-	}
-	index, err := consumer.Seek(ctx, 0)
-	if failure, ok := errors.AsType[*Error](err); ok && errors.Is(err, ErrCompacted) {
-		return consumer.Seek(ctx, failure.FirstIndex-1)
-	}
-	return index, err
-}
-
-// nextBatch returns the next entries, with [io.EOF] if they are the last.
-func (s *Subscription) nextBatch(ctx context.Context) (entries []Entry, _ error) {
-	wait, cancel := context.WithCancel(ctx)
-	defer cancel()
-	timer := time.AfterFunc(projectionIdle, cancel)
-	defer timer.Stop()
-	for len(entries) < projectionBatch {
-		entry, err := s.Next(wait)
-		switch {
-		case err != nil && isDone(s.done):
-			return entries, s.err
-		case ctx.Err() != nil:
-			return nil, interrupted(ctx)
-		case err != nil:
-			return entries, nil
-		case len(entries) == 0:
-			timer.Reset(projectionLinger)
+		if message == nil {
+			return incoming.err
 		}
-		entries = append(entries, entry)
+		if isStored, err := p.store(message); err != nil {
+			return fromModel(err)
+		} else if !isStored {
+			slog.Warn("synod: another writer has moved the position of the read model")
+			return nil
+		}
+		if err := p.advance(ctx, message.GetThrough()); err != nil {
+			return err
+		}
 	}
-	return entries, nil
+}
+
+func (p *projector) request() *synodpb.SubscribeRequest {
+	request := p.options.request(FromIndex(1), p.stored, p.Consumer)
+	request.Mode = synodpb.ReadMode_READ_MODE_CHANGES
+	if p.options.untilTail {
+		// Only the member knows whether the redactions of an erasure are still to come.
+		request.End = &synodpb.SubscribeRequest_Tail{Tail: &synodpb.AtTail{}}
+	}
+	return request
+}
+
+// store returns false if another writer came first.
+func (p *projector) store(message *subscribePage) (bool, error) {
+	p.client.NotBefore(message.GetThrough())
+	var redacted []Entry
+	for _, entry := range message.GetRedacted() {
+		redacted = append(redacted, entryOf(entry))
+	}
+	if len(redacted) > 0 {
+		if p.Redact == nil {
+			return false, local(ErrCompacted, "an erasure has redacted entries that the read model may have: set Projection.Redact")
+		}
+		if err := p.Redact(redacted); err != nil {
+			return false, err
+		}
+	}
+	if message.GetPosition() == p.stored {
+		return true, nil
+	}
+	batch := Batch{Entries: message.entries, Previous: p.stored, Position: message.GetPosition(), Through: message.GetThrough()}
+	p.stored = batch.Position
+	return p.Apply(batch)
+}
+
+func (p *projector) register(ctx context.Context, fromStart bool) error {
+	if p.Consumer == "" {
+		return nil
+	}
+	registered, err := p.consumer.Register(ctx)
+	p.recorded = registered.Index
+	if err == nil && fromStart && !registered.Created {
+		return p.seek(ctx, 0)
+	}
+	return err
+}
+
+func (p *projector) advance(ctx context.Context, index uint64) (err error) {
+	if p.Consumer == "" || index <= p.recorded {
+		return nil
+	}
+	if p.recorded, err = p.consumer.Advance(ctx, index); errors.Is(err, ErrCompacted) {
+		// A removal has passed the consumer. The subscription would have failed if that concerned its query.
+		return p.seek(ctx, index)
+	}
+	return err
+}
+
+// seek moves the consumer to an index, or as close to it as the log allows.
+func (p *projector) seek(ctx context.Context, index uint64) (err error) {
+	p.recorded, err = p.consumer.Seek(ctx, index)
+	if errors.Is(err, ErrCompacted) && failed(err).FirstIndex > index+1 {
+		return p.seek(ctx, failed(err).FirstIndex-1)
+	}
+	return err
+}
+
+// messageMerger has the messages of one subscription. Each ends where an append ends, so they are merged but never split.
+type messageMerger struct {
+	messages chan *subscribePage
+	// err says why messages was closed: [io.EOF] at the requested end.
+	err     error
+	pending *subscribePage
+}
+
+func (m *messageMerger) receive(ctx context.Context, client *Client, request *synodpb.SubscribeRequest) {
+	defer close(m.messages)
+	if m.err = io.EOF; request.End == nil {
+		m.err = local(ErrTransport, "the member ended the stream")
+	}
+	for message, err := range messages(ctx, client.openSubscription, request) {
+		if err != nil {
+			m.err = err
+			return
+		}
+		select {
+		case m.messages <- message:
+		case <-ctx.Done():
+			m.err = interrupted(ctx)
+			return
+		}
+	}
+}
+
+// next returns the messages that have arrived, as one; nil after the last.
+func (m *messageMerger) next() *subscribePage {
+	merged := m.pending
+	if m.pending = nil; merged == nil {
+		merged = <-m.messages
+	}
+	for linger := time.After(projectionLinger); merged != nil && len(merged.entries) < projectionBatch; {
+		select {
+		case <-linger:
+			return merged
+		case message := <-m.messages:
+			// A message may redact entries of this batch, which must be stored first.
+			if message == nil || len(message.GetRedacted()) > 0 {
+				m.pending = message
+				return merged
+			}
+			merged.entries = append(merged.entries, message.entries...)
+			merged.Position, merged.Through = message.GetPosition(), message.GetThrough()
+		}
+	}
+	return merged
 }

@@ -86,7 +86,7 @@ type Entry struct {
 	Redacted bool
 	// System: the log has appended it for itself. Only raw reads, and queries for its type, return it.
 	System bool
-	// RedactionMarker: an erasure has redacted earlier entries of the stream in Tags. See [Notices].
+	// RedactionMarker: an erasure has redacted earlier entries of the stream in Tags. Only raw reads return it.
 	RedactionMarker bool
 	// DueTime is when queues may deliver the entry; zero if it has no delay.
 	DueTime time.Time
@@ -169,12 +169,12 @@ func (m Mode) subscribe(s *subscribeOptions) { s.mode |= m }
 func (m Mode) has(flag Mode) bool { return m&flag != 0 }
 
 // wire returns the mode of a request, which is special if the caller has asked for that.
-func (m Mode) wire(isSpecial bool, special synodpb.ReadMode) synodpb.ReadMode {
+func (m Mode) wire(isState bool) synodpb.ReadMode {
 	switch {
 	case m.has(Raw):
 		return synodpb.ReadMode_READ_MODE_RAW
-	case isSpecial:
-		return special
+	case isState:
+		return synodpb.ReadMode_READ_MODE_STATE
 	}
 	return synodpb.ReadMode_READ_MODE_EVENTS
 }
@@ -214,7 +214,7 @@ func (r *readOptions) apply(options []ReadOption) *Error {
 func (r *readOptions) request(from uint64, consistency *synodpb.Consistency) *synodpb.ReadRequest {
 	return &synodpb.ReadRequest{
 		From: from, Reverse: r.reverse, Limit: pageLimit(r.limit), Consistency: consistency, Query: r.filter,
-		RetainedOnly: r.mode.has(RetainedOnly), Mode: r.mode.wire(r.state, synodpb.ReadMode_READ_MODE_STATE),
+		RetainedOnly: r.mode.has(RetainedOnly), Mode: r.mode.wire(r.state),
 	}
 }
 

@@ -9,8 +9,8 @@ import (
 
 // A state read returns what streams are now. The member decides whether a copy is still valid, and the reader obeys its resets.
 
-// readAttempts is how often a read begins before it gives up on streams that keep changing.
-const readAttempts = 8
+// A read begins again once, if the log has removed a part of the state that its first page showed.
+const readAttempts = 2
 
 // matches are all entries that match a query, after the index before and up to the index through.
 type matches struct {
@@ -18,12 +18,16 @@ type matches struct {
 	before, through uint64
 	// firstIndex is the lowest index from which the query can be read.
 	firstIndex uint64
-	// position is that of the last page if the entries may be cached, or else empty.
-	position string
+	// position is that of the last page.
+	position    string
+	isCacheable bool
 }
 
 // isOutOfDate reports whether a read has failed because its earlier pages, or the caller's copy, are out of date.
 func isOutOfDate(err error) bool { return err != nil && failed(err).canReload != nil }
+
+// canReload reports whether a copy is out of date, and the log has all that is needed to build it again.
+func canReload(err error) bool { return isOutOfDate(err) && *failed(err).canReload }
 
 // checkStart fails if the caller's copy cannot be from this log, which ends before it.
 func (m matches) checkStart() error {
@@ -84,9 +88,7 @@ func (c *Client) readState(ctx context.Context, set readOptions, position string
 			found.entries = append(found.entries, page.entries...)
 		}
 		if !page.GetMore() {
-			if page.GetCacheable() {
-				found.position = page.GetPosition()
-			}
+			found.position, found.isCacheable = page.GetPosition(), page.GetCacheable()
 			found.through, found.firstIndex = page.GetThrough(), page.GetFirstIndex()
 			return found, nil
 		}

@@ -33,8 +33,10 @@ const (
 type streamCopy struct {
 	entries []Entry
 	through uint64
-	// position is that of its read. It is empty if that was not cacheable: the copy must not outlive the call then.
+	// position is that of its last read.
 	position string
+	// isCacheable: the copy may outlive the call.
+	isCacheable bool
 }
 
 func (c streamCopy) version() uint64 {
@@ -91,14 +93,14 @@ func (s *Stream) refresh(ctx context.Context, old streamCopy) (current streamCop
 		if err != nil && !errors.Is(err, ErrCompacted) && !errors.Is(err, ErrBeyondTail) {
 			return streamCopy{}, false, err
 		}
-		// A copy without a position was read during this call, so only a reset invalidates it.
-		isCurrent := old.position == "" || found.position != ""
+		// A copy that is not cacheable was read during this call, so only a reset invalidates it.
+		isCurrent := !old.isCacheable || found.isCacheable
 		if err == nil && isCurrent && found.through >= old.through {
-			return streamCopy{append(old.entries, found.entries...), found.through, old.position}, true, nil
+			return streamCopy{append(old.entries, found.entries...), found.through, found.position, old.isCacheable}, true, nil
 		}
 	}
 	found, err := s.client.load(ctx, s.Query(), nil)
-	return streamCopy{found.entries, found.through, found.position}, false, err
+	return streamCopy{found.entries, found.through, found.position, found.isCacheable}, false, err
 }
 
 // streamCache has the most recently used copies. They need no log id, because a client is bound to one log permanently.
@@ -128,7 +130,7 @@ func (c *streamCache) take(tag string) (known streamCopy, isTrusted, shouldKeep 
 	defer c.mu.Unlock()
 	c.calls++
 	known, isUseful := c.remove(tag), c.staleness < stalenessLimit
-	return known, isUseful && known.position != "", isUseful || c.calls%sampleInterval == 0
+	return known, isUseful && known.isCacheable, isUseful || c.calls%sampleInterval == 0
 }
 
 func (c *streamCache) remove(tag string) streamCopy {
@@ -143,7 +145,7 @@ func (c *streamCache) remove(tag string) streamCopy {
 }
 
 func (c *streamCache) put(tag string, known streamCopy) {
-	if known.position == "" {
+	if !known.isCacheable {
 		return
 	}
 	size := len(tag) + known.size()

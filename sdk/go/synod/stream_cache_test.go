@@ -10,9 +10,9 @@ func TestTheCacheEvictsTheOldestAndRegainsTrust(t *testing.T) {
 		return isTrusted
 	}
 	for _, tag := range []string{"a", "b", "c"} {
-		cache.put(tag, streamCopy{position: "p"})
+		cache.put(tag, streamCopy{isCacheable: true})
 	}
-	cache.put("long", streamCopy{position: "p", entries: make([]Entry, 1)})
+	cache.put("long", streamCopy{isCacheable: true, entries: make([]Entry, 1)})
 	if isTrusted("a") || isTrusted("long") || !isTrusted("b") || !isTrusted("c") {
 		t.Errorf("the cache has %v", cache.byTag)
 	}

@@ -81,8 +81,6 @@ func (s Start) request() *synodpb.SubscribeRequest {
 		request.Start = &synodpb.SubscribeRequest_FirstRetained{FirstRetained: &synodpb.FirstRetained{}}
 	case fromNow:
 		request.Start = &synodpb.SubscribeRequest_Now{Now: &synodpb.Now{}}
-	case fromConsumer:
-		request.Start = &synodpb.SubscribeRequest_Consumer{Consumer: s.consumer}
 	case fromTime:
 		request.Start = &synodpb.SubscribeRequest_Time{Time: timestamppb.New(s.time)}
 	}
@@ -102,7 +100,6 @@ type subscribeOptions struct {
 	mode        Mode
 	until       *uint64
 	untilTail   bool
-	notices     bool
 	needsLeader bool
 	giveUpAfter *time.Duration
 	queries     []Query
@@ -118,12 +115,6 @@ func UntilIndex(index uint64) SubscribeOption {
 // UntilTail ends the subscription with the last entry that was acknowledged before [Client.Subscribe] was called.
 func UntilTail() SubscribeOption {
 	return subscribeOption(func(o *subscribeOptions) { o.untilTail = true })
-}
-
-// Notices also delivers the redaction markers of the query's streams, and for an item of only types the tombstones and markers
-// of all streams. [UntilTail] then waits for the markers of earlier erasures.
-func Notices() SubscribeOption {
-	return subscribeOption(func(o *subscribeOptions) { o.notices = true })
 }
 
 // RequireLeader treats a member that is cut off from the leader as disconnected: see [Subscription.Stale] and
@@ -155,6 +146,17 @@ func (o *subscribeOptions) apply(options []SubscribeOption) (err *Error) {
 	return err
 }
 
+func (o *subscribeOptions) request(start Start, position, consumer string) *synodpb.SubscribeRequest {
+	request := start.request()
+	request.Position, request.Consumer = position, consumer
+	request.Query, request.RetainedOnly, request.RequireLeader = o.filter, o.mode.has(RetainedOnly), o.needsLeader
+	request.Mode = o.mode.wire(false)
+	if o.until != nil {
+		request.End = &synodpb.SubscribeRequest_Until{Until: *o.until}
+	}
+	return request
+}
+
 // Subscription delivers the entries from a fixed start, then new ones as they are appended. It resumes after a
 // disconnect, and skips or repeats no entry. It is safe for concurrent use. Close it.
 type Subscription struct {
@@ -181,6 +183,8 @@ type Subscription struct {
 	lostAt  time.Time
 	// position tells the member which removals had preceded the subscription.
 	position string
+	// consumer is that of FromConsumer. It identifies the reader after a reconnect too.
+	consumer string
 	// notBefore is the time of FromTime once start is an index. Earlier entries are dropped.
 	notBefore time.Time
 	// held are the entries that were received and not returned. The last stays until it is known whether it ends the backlog.
@@ -198,7 +202,7 @@ type delivery struct {
 func (c *Client) Subscribe(ctx context.Context, start Start, options ...SubscribeOption) (*Subscription, error) {
 	s := &Subscription{
 		client: c, offered: make(chan delivery, 1), drained: make(chan struct{}, 1),
-		accepted: make(chan struct{}), done: make(chan struct{}), start: start, delays: newBackoff(),
+		accepted: make(chan struct{}), done: make(chan struct{}), start: start, consumer: start.consumer, delays: newBackoff(),
 	}
 	if err := cmp.Or(validContext(ctx), start.validate(), s.options.apply(options)); err != nil {
 		return nil, err
@@ -210,7 +214,7 @@ func (c *Client) Subscribe(ctx context.Context, start Start, options ...Subscrib
 			return nil, err
 		}
 	}
-	if !s.options.notices && s.options.untilTail {
+	if s.options.untilTail {
 		// As an index, the end stays the same after a reconnect.
 		tail, err := c.Tail(ctx, Linearizable)
 		if err != nil {
@@ -389,31 +393,22 @@ func (s *Subscription) reconnects(failure *Error) bool {
 	return !failure.final()
 }
 
-func (s *Subscription) open(
+func (c *Client) openSubscription(
 	ctx context.Context, request *synodpb.SubscribeRequest, _ ...grpc.CallOption,
 ) (grpc.ServerStreamingClient[subscribePage], error) {
-	stream, err := s.client.log.Subscribe(ctx, request, withEntryCodec)
+	stream, err := c.log.Subscribe(ctx, request, withEntryCodec)
 	return &grpc.GenericClientStream[synodpb.SubscribeRequest, subscribePage]{ClientStream: stream}, err
 }
 
 // receive delivers entries until a stream fails. It returns nil at the subscription's end.
 func (s *Subscription) receive(ctx context.Context) *Error {
-	request, until := s.start.request(), s.options.until
-	if until != nil {
-		request.End = &synodpb.SubscribeRequest_Until{Until: *until}
-	} else if s.options.untilTail {
-		// Only the member knows whether markers are still to be appended.
-		request.End = &synodpb.SubscribeRequest_Tail{Tail: &synodpb.AtTail{}}
-	}
-	request.Position, request.Mode = s.position, s.options.mode.wire(s.options.notices, synodpb.ReadMode_READ_MODE_CHANGES)
-	request.RequireLeader = s.options.needsLeader
+	request, until := s.options.request(s.start, s.position, s.consumer), s.options.until
 	failure := local(ErrTransport, "the member ended the stream")
 	if request.End != nil {
 		failure = nil
 	}
 	reopen := false
-	request.Query, request.RetainedOnly = s.options.filter, s.options.mode.has(RetainedOnly)
-	for message, err := range messages(ctx, s.open, request) {
+	for message, err := range messages(ctx, s.client.openSubscription, request) {
 		if err != nil {
 			failure = err
 			break

@@ -13,7 +13,7 @@ import (
 )
 
 // Table is a key-value view of a category: the row K of the table T is the last entry of the stream "T:K". Give the
-// category a retention rule with keepLast: 1, so that old values are removed and current ones never expire.
+// category a retention rule with keepLast: 1, so that old values are removed.
 type Table struct {
 	client *Client
 	name   string
@@ -100,8 +100,12 @@ type ListRowsOptions struct {
 	Consistency Consistency
 }
 
-// List returns rows in the byte order of their keys. A long list is not one view of the log.
+// List returns rows in the byte order of their keys. All its pages show the table at one index.
 func (t *Table) List(ctx context.Context, options ListRowsOptions) ([]Row, error) {
+	return listAtOneIndex(func() ([]Row, error) { return t.listPages(ctx, options) })
+}
+
+func (t *Table) listPages(ctx context.Context, options ListRowsOptions) ([]Row, error) {
 	misuse := cmp.Or(t.validate(), validText("Prefix", options.Prefix), validText("After", options.After), options.Consistency.validate())
 	request := &synodpb.ListRowsRequest{Table: t.name, Prefix: options.Prefix, After: options.After}
 	var rows []Row
@@ -112,7 +116,7 @@ func (t *Table) List(ctx context.Context, options ListRowsOptions) ([]Row, error
 			return nil, err
 		}
 		t.client.NotBefore(page.GetThrough())
-		rows = appendRows(rows, page.GetRows())
+		rows, request.Position = appendRows(rows, page.GetRows()), page.GetPosition()
 		if request.After = page.GetNext(); request.After == "" || uint64(len(rows)) >= wanted {
 			return rows, nil
 		}
@@ -172,7 +176,7 @@ func (t *Table) Watch(ctx context.Context, prefix string) iter.Seq2[TableUpdate,
 			return !isNews || yield(TableUpdate{Stale: true}, nil)
 		}
 		err := follow(ctx, t.client, cmp.Or(t.validate(), validText("prefix", prefix)), open, receive, stale)
-		// Before any message, it means that the table has no retention rule.
+		// Before any message, it means that the log has lost rows, which another attempt cannot change.
 		for err != nil && err.Reason == ErrCompacted && accepted {
 			after, accepted = nil, false
 			err = follow(ctx, t.client, nil, open, receive, stale)

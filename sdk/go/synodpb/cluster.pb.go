@@ -1026,9 +1026,11 @@ type HistoryStatus struct {
 	// The files of which this member has no intact copy, oldest first.
 	MissingFiles []*MissingFile `protobuf:"bytes,9,rep,name=missing_files,json=missingFiles,proto3" json:"missing_files,omitempty"`
 	// What is on this member's volume, and what is in the archive.
-	Tiering       *TieringStatus `protobuf:"bytes,10,opt,name=tiering,proto3" json:"tiering,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Tiering *TieringStatus `protobuf:"bytes,10,opt,name=tiering,proto3" json:"tiering,omitempty"`
+	// Whether streams without a rule have entries beyond the default retention, so that the log does not meet that bound.
+	StreamsExceedRetention bool `protobuf:"varint,11,opt,name=streams_exceed_retention,json=streamsExceedRetention,proto3" json:"streams_exceed_retention,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *HistoryStatus) Reset() {
@@ -1129,6 +1131,13 @@ func (x *HistoryStatus) GetTiering() *TieringStatus {
 		return x.Tiering
 	}
 	return nil
+}
+
+func (x *HistoryStatus) GetStreamsExceedRetention() bool {
+	if x != nil {
+		return x.StreamsExceedRetention
+	}
+	return false
 }
 
 // Where the history files are. A file can be both local and remote.
@@ -1586,7 +1595,7 @@ func (x *RetentionPolicy) GetPurgeWithinMs() uint64 {
 	return 0
 }
 
-// How long some entries are kept. It has either `types` or `category`, and exactly one other field.
+// How long some entries are kept. It has either `types` or `category`, and exactly one other field; `truncate` may stand alone.
 type RetentionRule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// It governs the entries of these types, whatever their streams.
@@ -1600,7 +1609,10 @@ type RetentionRule struct {
 	// Keep this many of the newest entries of each stream. Needs a category.
 	KeepLast *uint64 `protobuf:"varint,5,opt,name=keep_last,json=keepLast,proto3,oneof" json:"keep_last,omitempty"`
 	// Keep the entries until they are deleted.
-	Forever       bool `protobuf:"varint,6,opt,name=forever,proto3" json:"forever,omitempty"`
+	Forever bool `protobuf:"varint,6,opt,name=forever,proto3" json:"forever,omitempty"`
+	// Put the streams under the default retention, which otherwise covers only entries without tags. Without `category`, this
+	// applies to all streams that have no other rule.
+	Truncate      bool `protobuf:"varint,7,opt,name=truncate,proto3" json:"truncate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1673,6 +1685,13 @@ func (x *RetentionRule) GetKeepLast() uint64 {
 func (x *RetentionRule) GetForever() bool {
 	if x != nil {
 		return x.Forever
+	}
+	return false
+}
+
+func (x *RetentionRule) GetTruncate() bool {
+	if x != nil {
+		return x.Truncate
 	}
 	return false
 }
@@ -2739,7 +2758,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x12unreachable_leader\x18) \x01(\x06H\x01R\x11unreachableLeader\x88\x01\x01\x12\x16\n" +
 	"\x06behind\x18* \x01(\bR\x06behindB\t\n" +
 	"\a_leaderB\x15\n" +
-	"\x13_unreachable_leaderJ\x04\b(\x10)\"\xc2\x03\n" +
+	"\x13_unreachable_leaderJ\x04\b(\x10)\"\xfc\x03\n" +
 	"\rHistoryStatus\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12%\n" +
@@ -2751,7 +2770,8 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x05purge\x18\b \x01(\v2\x15.synod.v1.PurgeStatusR\x05purge\x12:\n" +
 	"\rmissing_files\x18\t \x03(\v2\x15.synod.v1.MissingFileR\fmissingFiles\x121\n" +
 	"\atiering\x18\n" +
-	" \x01(\v2\x17.synod.v1.TieringStatusR\atieringB\x10\n" +
+	" \x01(\v2\x17.synod.v1.TieringStatusR\atiering\x128\n" +
+	"\x18streams_exceed_retention\x18\v \x01(\bR\x16streamsExceedRetentionB\x10\n" +
 	"\x0e_grace_left_ms\"\xf1\x03\n" +
 	"\rTieringStatus\x12\x18\n" +
 	"\aenabled\x18\x01 \x01(\bR\aenabled\x12/\n" +
@@ -2800,7 +2820,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x0fgrace_period_ms\x18\x02 \x01(\x04H\x00R\rgracePeriodMs\x88\x01\x01\x12+\n" +
 	"\x0fpurge_within_ms\x18\x03 \x01(\x04H\x01R\rpurgeWithinMs\x88\x01\x01B\x12\n" +
 	"\x10_grace_period_msB\x12\n" +
-	"\x10_purge_within_ms\"\x84\x02\n" +
+	"\x10_purge_within_ms\"\xa0\x02\n" +
 	"\rRetentionRule\x12\x14\n" +
 	"\x05types\x18\x01 \x03(\tR\x05types\x12\x1f\n" +
 	"\bcategory\x18\x02 \x01(\tH\x00R\bcategory\x88\x01\x01\x12!\n" +
@@ -2808,7 +2828,8 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"max_age_ms\x18\x03 \x01(\x04H\x01R\bmaxAgeMs\x88\x01\x01\x12#\n" +
 	"\vmax_idle_ms\x18\x04 \x01(\x04H\x02R\tmaxIdleMs\x88\x01\x01\x12 \n" +
 	"\tkeep_last\x18\x05 \x01(\x04H\x03R\bkeepLast\x88\x01\x01\x12\x18\n" +
-	"\aforever\x18\x06 \x01(\bR\aforeverB\v\n" +
+	"\aforever\x18\x06 \x01(\bR\aforever\x12\x1a\n" +
+	"\btruncate\x18\a \x01(\bR\btruncateB\v\n" +
 	"\t_categoryB\r\n" +
 	"\v_max_age_msB\x0e\n" +
 	"\f_max_idle_msB\f\n" +

@@ -98,8 +98,8 @@ const (
 	ReadMode_READ_MODE_STATE ReadMode = 1
 	// What has happened: entries and tombstones. Deleted entries are left out; expired ones may still be returned.
 	ReadMode_READ_MODE_EVENTS ReadMode = 2
-	// Only for subscriptions, to keep a copy such as a projection: EVENTS, and the redaction markers of the selected streams. An
-	// item of only types gets the tombstones and markers of all streams.
+	// Only for subscriptions, to keep a copy such as a projection: EVENTS, and the matches that are `redacted` later. An item of
+	// only types gets the tombstones of all streams.
 	ReadMode_READ_MODE_CHANGES ReadMode = 3
 	// For replicated state machines: the entries as they were appended, also deleted ones and system entries, or COMPACTED if one
 	// was removed or changed. A subscription also gets each tombstone that may change a match. A remote client needs the
@@ -414,8 +414,7 @@ type AppendRequest struct {
 	Fence *uint64 `protobuf:"varint,4,opt,name=fence,proto3,oneof" json:"fence,omitempty"`
 	// Append only while this lock is held with this token; otherwise the request fails with LEASE_LOST.
 	Lock *LockToken `protobuf:"bytes,7,opt,name=lock,proto3" json:"lock,omitempty"`
-	// Set if the entries are rows of this table. The request then fails with INVALID, and names the missing rule, if the default
-	// retention would remove the table's rows.
+	// Set if the entries are rows of this table. The request then fails with INVALID if a retention rule truncates its category.
 	Table string `protobuf:"bytes,11,opt,name=table,proto3" json:"table,omitempty"`
 	// Append only if these queues exist, at most 64; otherwise the request fails with NOT_FOUND/QUEUE. A duplicate succeeds.
 	RequiredQueues []string `protobuf:"bytes,16,rep,name=required_queues,json=requiredQueues,proto3" json:"required_queues,omitempty"`
@@ -1764,8 +1763,8 @@ type Entry struct {
 	// Whether the log has appended it for itself, as the record of a cancelled job. Only raw reads, and queries that name its
 	// type, return such an entry. A state machine must skip it.
 	System bool `protobuf:"varint,11,opt,name=system,proto3" json:"system,omitempty"`
-	// Set in a redaction marker: an erasure has redacted earlier entries of the stream in `tags`, so a copy of that stream must
-	// be loaded again. It is a system entry, which only the modes CHANGES and RAW return.
+	// Set in a redaction marker: an erasure has redacted earlier entries of the stream in `tags`. It is a system entry, which
+	// only the mode RAW returns.
 	RedactionMarker bool `protobuf:"varint,12,opt,name=redaction_marker,json=redactionMarker,proto3" json:"redaction_marker,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2123,7 +2122,8 @@ type ReadResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The entries in the requested order. A page may be short or empty before the end.
 	Entries []*Entry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
-	// Whether the read has more pages. Never decide on a state before its last page.
+	// Whether the read has more pages. Never decide on a state before its last page. All pages of a STATE show it as it was at the
+	// first page, except that erased data is never returned.
 	More bool `protobuf:"varint,9,opt,name=more,proto3" json:"more,omitempty"`
 	// Where this page ends: an opaque, URL-safe text, which may be stored. Read, Subscribe and Condition accept it at any member,
 	// and fail with OTHER_LOG if the log was restored or created again since.
@@ -2232,24 +2232,27 @@ func (x *ReadResponse) GetThrough() uint64 {
 // A request for a stream of entries.
 type SubscribeRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Where to start. Required, unless `position` is set.
+	// Where to start. Required, unless `position` or `consumer` is set.
 	//
 	// Types that are valid to be assigned to Start:
 	//
 	//	*SubscribeRequest_From
 	//	*SubscribeRequest_FirstRetained
 	//	*SubscribeRequest_Now
-	//	*SubscribeRequest_Consumer
 	//	*SubscribeRequest_Time
 	Start isSubscribeRequest_Start `protobuf_oneof:"start"`
 	// Continue where an earlier read or subscription of the same entries has ended: its `position`. It replaces the start, unless
 	// `from` is further.
 	Position string `protobuf:"bytes,16,opt,name=position,proto3" json:"position,omitempty"`
+	// The registered consumer that reads. Without a start or a `position`, the subscription begins after its index. A consumer also
+	// gets the entries of streams that were deleted after its registration, unless they were erased; once those are purged, it
+	// gets COMPACTED. Send it with every request of the same reader.
+	Consumer string `protobuf:"bytes,4,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// Send only the entries of this stream. It must not be empty.
 	Stream *string `protobuf:"bytes,17,opt,name=stream,proto3,oneof" json:"stream,omitempty"`
 	// Instead of `stream`: send only the entries that match. Without either, all entries are sent.
 	Query *Query `protobuf:"bytes,10,opt,name=query,proto3" json:"query,omitempty"`
-	// What to send. With CHANGES, `tail` includes the redaction markers of all erasures before the request.
+	// What to send. With CHANGES, `tail` includes the redactions by all erasures before the request.
 	Mode ReadMode `protobuf:"varint,18,opt,name=mode,proto3,enum=synod.v1.ReadMode" json:"mode,omitempty"`
 	// As in ReadRequest.
 	RetainedOnly bool `protobuf:"varint,11,opt,name=retained_only,json=retainedOnly,proto3" json:"retained_only,omitempty"`
@@ -2331,15 +2334,6 @@ func (x *SubscribeRequest) GetNow() *Now {
 	return nil
 }
 
-func (x *SubscribeRequest) GetConsumer() string {
-	if x != nil {
-		if x, ok := x.Start.(*SubscribeRequest_Consumer); ok {
-			return x.Consumer
-		}
-	}
-	return ""
-}
-
 func (x *SubscribeRequest) GetTime() *timestamppb.Timestamp {
 	if x != nil {
 		if x, ok := x.Start.(*SubscribeRequest_Time); ok {
@@ -2352,6 +2346,13 @@ func (x *SubscribeRequest) GetTime() *timestamppb.Timestamp {
 func (x *SubscribeRequest) GetPosition() string {
 	if x != nil {
 		return x.Position
+	}
+	return ""
+}
+
+func (x *SubscribeRequest) GetConsumer() string {
+	if x != nil {
+		return x.Consumer
 	}
 	return ""
 }
@@ -2436,11 +2437,6 @@ type SubscribeRequest_Now struct {
 	Now *Now `protobuf:"bytes,3,opt,name=now,proto3,oneof"`
 }
 
-type SubscribeRequest_Consumer struct {
-	// After the position of this registered consumer.
-	Consumer string `protobuf:"bytes,4,opt,name=consumer,proto3,oneof"`
-}
-
 type SubscribeRequest_Time struct {
 	// At the first entry with this time or a later one, which may still have to be appended. Entries without a time
 	// count as older.
@@ -2452,8 +2448,6 @@ func (*SubscribeRequest_From) isSubscribeRequest_Start() {}
 func (*SubscribeRequest_FirstRetained) isSubscribeRequest_Start() {}
 
 func (*SubscribeRequest_Now) isSubscribeRequest_Start() {}
-
-func (*SubscribeRequest_Consumer) isSubscribeRequest_Start() {}
 
 func (*SubscribeRequest_Time) isSubscribeRequest_Start() {}
 
@@ -2589,8 +2583,12 @@ func (*AtTail) Descriptor() ([]byte, []int) {
 // The next entries, or an event of the stream.
 type SubscribeResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The next entries or matches, in order. Their indexes may have gaps.
+	// The next entries or matches, in order. Their indexes may have gaps. The matches of one append are in one message, unless `from`
+	// or `until` is within that append.
 	Entries []*Entry `protobuf:"bytes,1,rep,name=entries,proto3" json:"entries,omitempty"`
+	// With CHANGES: earlier matches that an erasure has redacted, as they are now, each at least once. They are not new events.
+	// Remove their data from the copy before storing `position`.
+	Redacted []*Entry `protobuf:"bytes,7,rep,name=redacted,proto3" json:"redacted,omitempty"`
 	// Every match up to this index has been sent: advance a consumer to it.
 	Through uint64 `protobuf:"varint,4,opt,name=through,proto3" json:"through,omitempty"`
 	// Where this message ends, as in ReadResponse. Every message has it: store it after processing the entries.
@@ -2639,6 +2637,13 @@ func (*SubscribeResponse) Descriptor() ([]byte, []int) {
 func (x *SubscribeResponse) GetEntries() []*Entry {
 	if x != nil {
 		return x.Entries
+	}
+	return nil
+}
+
+func (x *SubscribeResponse) GetRedacted() []*Entry {
+	if x != nil {
+		return x.Redacted
 	}
 	return nil
 }
@@ -2912,7 +2917,9 @@ type ListStreamsRequest struct {
 	// Maximum number of streams, up to 1,000; 0 for the default, 100.
 	Limit uint32 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The read consistency.
-	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// `position` of the previous page, so that all pages show the same moment. After COMPACTED, list again from the first page.
+	Position      string `protobuf:"bytes,5,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2973,6 +2980,13 @@ func (x *ListStreamsRequest) GetConsistency() *Consistency {
 		return x.Consistency
 	}
 	return nil
+}
+
+func (x *ListStreamsRequest) GetPosition() string {
+	if x != nil {
+		return x.Position
+	}
+	return ""
 }
 
 // A stream that has entries.
@@ -3044,6 +3058,8 @@ type ListStreamsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The streams, in the byte order of their names. A page may be short or empty before the end.
 	Streams []*StreamInfo `protobuf:"bytes,1,rep,name=streams,proto3" json:"streams,omitempty"`
+	// For the request of the next page; empty if this is the last one.
+	Position string `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
 	// `after` of the next page; empty if this is the last one.
 	Next          string `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -3085,6 +3101,13 @@ func (x *ListStreamsResponse) GetStreams() []*StreamInfo {
 		return x.Streams
 	}
 	return nil
+}
+
+func (x *ListStreamsResponse) GetPosition() string {
+	if x != nil {
+		return x.Position
+	}
+	return ""
 }
 
 func (x *ListStreamsResponse) GetNext() string {
@@ -3378,14 +3401,14 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"firstIndex\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x04 \x01(\x04R\tlastIndex\x12\x18\n" +
-	"\athrough\x18\x05 \x01(\x04R\athroughJ\x04\b\x06\x10\t\"\x92\x04\n" +
+	"\athrough\x18\x05 \x01(\x04R\athroughJ\x04\b\x06\x10\t\"\x90\x04\n" +
 	"\x10SubscribeRequest\x12\x14\n" +
 	"\x04from\x18\x01 \x01(\x04H\x00R\x04from\x12@\n" +
 	"\x0efirst_retained\x18\x02 \x01(\v2\x17.synod.v1.FirstRetainedH\x00R\rfirstRetained\x12!\n" +
-	"\x03now\x18\x03 \x01(\v2\r.synod.v1.NowH\x00R\x03now\x12\x1c\n" +
-	"\bconsumer\x18\x04 \x01(\tH\x00R\bconsumer\x120\n" +
+	"\x03now\x18\x03 \x01(\v2\r.synod.v1.NowH\x00R\x03now\x120\n" +
 	"\x04time\x18\x05 \x01(\v2\x1a.google.protobuf.TimestampH\x00R\x04time\x12\x1a\n" +
-	"\bposition\x18\x10 \x01(\tR\bposition\x12\x1b\n" +
+	"\bposition\x18\x10 \x01(\tR\bposition\x12\x1a\n" +
+	"\bconsumer\x18\x04 \x01(\tR\bconsumer\x12\x1b\n" +
 	"\x06stream\x18\x11 \x01(\tH\x02R\x06stream\x88\x01\x01\x12%\n" +
 	"\x05query\x18\n" +
 	" \x01(\v2\x0f.synod.v1.QueryR\x05query\x12&\n" +
@@ -3399,9 +3422,10 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\a_streamJ\x04\b\f\x10\x10\"\x0f\n" +
 	"\rFirstRetained\"\x05\n" +
 	"\x03Now\"\b\n" +
-	"\x06AtTail\"\xeb\x01\n" +
+	"\x06AtTail\"\x98\x02\n" +
 	"\x11SubscribeResponse\x12)\n" +
-	"\aentries\x18\x01 \x03(\v2\x0f.synod.v1.EntryR\aentries\x12\x18\n" +
+	"\aentries\x18\x01 \x03(\v2\x0f.synod.v1.EntryR\aentries\x12+\n" +
+	"\bredacted\x18\a \x03(\v2\x0f.synod.v1.EntryR\bredacted\x12\x18\n" +
 	"\athrough\x18\x04 \x01(\x04R\athrough\x12\x1a\n" +
 	"\bposition\x18\x06 \x01(\tR\bposition\x121\n" +
 	"\tcaught_up\x18\x02 \x01(\v2\x12.synod.v1.CaughtUpH\x00R\bcaughtUp\x123\n" +
@@ -3420,19 +3444,21 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12\x1a\n" +
-	"\bposition\x18\x03 \x01(\tR\bposition\"\x95\x01\n" +
+	"\bposition\x18\x03 \x01(\tR\bposition\"\xb1\x01\n" +
 	"\x12ListStreamsRequest\x12\x1a\n" +
 	"\bcategory\x18\x01 \x01(\tR\bcategory\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x14\n" +
 	"\x05limit\x18\x03 \x01(\rR\x05limit\x127\n" +
-	"\vconsistency\x18\x04 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"j\n" +
+	"\vconsistency\x18\x04 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x1a\n" +
+	"\bposition\x18\x05 \x01(\tR\bposition\"j\n" +
 	"\n" +
 	"StreamInfo\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12.\n" +
-	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"Y\n" +
+	"\x04time\x18\x03 \x01(\v2\x1a.google.protobuf.TimestampR\x04time\"u\n" +
 	"\x13ListStreamsResponse\x12.\n" +
-	"\astreams\x18\x01 \x03(\v2\x14.synod.v1.StreamInfoR\astreams\x12\x12\n" +
+	"\astreams\x18\x01 \x03(\v2\x14.synod.v1.StreamInfoR\astreams\x12\x1a\n" +
+	"\bposition\x18\x03 \x01(\tR\bposition\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\tR\x04next\"w\n" +
 	"\x10ListTypesRequest\x12\x14\n" +
 	"\x05after\x18\x01 \x01(\tR\x05after\x12\x14\n" +
@@ -3577,40 +3603,41 @@ var file_synod_v1_log_proto_depIdxs = []int32{
 	1,  // 41: synod.v1.SubscribeRequest.mode:type_name -> synod.v1.ReadMode
 	34, // 42: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
 	26, // 43: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
-	36, // 44: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
-	37, // 45: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
-	2,  // 46: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
-	2,  // 47: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
-	48, // 48: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
-	41, // 49: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
-	2,  // 50: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
-	6,  // 51: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
-	23, // 52: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
-	27, // 53: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
-	28, // 54: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
-	31, // 55: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
-	38, // 56: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
-	40, // 57: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
-	43, // 58: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
-	17, // 59: synod.v1.Log.LookupKey:input_type -> synod.v1.LookupKeyRequest
-	19, // 60: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
-	21, // 61: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
-	16, // 62: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
-	24, // 63: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
-	30, // 64: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
-	29, // 65: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
-	35, // 66: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
-	39, // 67: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
-	42, // 68: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
-	44, // 69: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
-	18, // 70: synod.v1.Log.LookupKey:output_type -> synod.v1.LookupKeyResponse
-	20, // 71: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
-	22, // 72: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
-	62, // [62:73] is the sub-list for method output_type
-	51, // [51:62] is the sub-list for method input_type
-	51, // [51:51] is the sub-list for extension type_name
-	51, // [51:51] is the sub-list for extension extendee
-	0,  // [0:51] is the sub-list for field type_name
+	26, // 44: synod.v1.SubscribeResponse.redacted:type_name -> synod.v1.Entry
+	36, // 45: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
+	37, // 46: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
+	2,  // 47: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
+	2,  // 48: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
+	48, // 49: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
+	41, // 50: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
+	2,  // 51: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
+	6,  // 52: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
+	23, // 53: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
+	27, // 54: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
+	28, // 55: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
+	31, // 56: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
+	38, // 57: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
+	40, // 58: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
+	43, // 59: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
+	17, // 60: synod.v1.Log.LookupKey:input_type -> synod.v1.LookupKeyRequest
+	19, // 61: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
+	21, // 62: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
+	16, // 63: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
+	24, // 64: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
+	30, // 65: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
+	29, // 66: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
+	35, // 67: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
+	39, // 68: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
+	42, // 69: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
+	44, // 70: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
+	18, // 71: synod.v1.Log.LookupKey:output_type -> synod.v1.LookupKeyResponse
+	20, // 72: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
+	22, // 73: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
+	63, // [63:74] is the sub-list for method output_type
+	52, // [52:63] is the sub-list for method input_type
+	52, // [52:52] is the sub-list for extension type_name
+	52, // [52:52] is the sub-list for extension extendee
+	0,  // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_log_proto_init() }
@@ -3639,7 +3666,6 @@ func file_synod_v1_log_proto_init() {
 		(*SubscribeRequest_From)(nil),
 		(*SubscribeRequest_FirstRetained)(nil),
 		(*SubscribeRequest_Now)(nil),
-		(*SubscribeRequest_Consumer)(nil),
 		(*SubscribeRequest_Time)(nil),
 		(*SubscribeRequest_Until)(nil),
 		(*SubscribeRequest_Tail)(nil),

@@ -238,7 +238,9 @@ type ListRowsRequest struct {
 	// Maximum number of rows, up to 1,000; 0 for the default, 100. Beyond the first, they have about 1 MiB at most.
 	Limit uint32 `protobuf:"varint,4,opt,name=limit,proto3" json:"limit,omitempty"`
 	// The read consistency.
-	Consistency   *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	Consistency *Consistency `protobuf:"bytes,5,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// `position` of the previous page, so that all pages show the same moment. After COMPACTED, list again from the first page.
+	Position      string `protobuf:"bytes,6,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -308,6 +310,13 @@ func (x *ListRowsRequest) GetConsistency() *Consistency {
 	return nil
 }
 
+func (x *ListRowsRequest) GetPosition() string {
+	if x != nil {
+		return x.Position
+	}
+	return ""
+}
+
 // A page of rows.
 type ListRowsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -315,8 +324,10 @@ type ListRowsResponse struct {
 	Rows []*Row `protobuf:"bytes,1,rep,name=rows,proto3" json:"rows,omitempty"`
 	// `after` of the next page; empty if this is the last one.
 	Next string `protobuf:"bytes,2,opt,name=next,proto3" json:"next,omitempty"`
-	// The page includes every change up to this index.
-	Through       uint64 `protobuf:"varint,3,opt,name=through,proto3" json:"through,omitempty"`
+	// The page shows the table at this index.
+	Through uint64 `protobuf:"varint,3,opt,name=through,proto3" json:"through,omitempty"`
+	// For the request of the next page; empty if this is the last one.
+	Position      string `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -370,6 +381,13 @@ func (x *ListRowsResponse) GetThrough() uint64 {
 		return x.Through
 	}
 	return 0
+}
+
+func (x *ListRowsResponse) GetPosition() string {
+	if x != nil {
+		return x.Position
+	}
+	return ""
 }
 
 // A request for a table's rows and changes.
@@ -442,8 +460,8 @@ type WatchTableResponse struct {
 	// Rows to put into a copy of the table, or to delete from it. The versions of a key increase; values that retention has
 	// replaced are skipped.
 	Rows []*Row `protobuf:"bytes,1,rep,name=rows,proto3" json:"rows,omitempty"`
-	// Set once the copy is complete: it has every change up to this index, so resume after it. If a stream without `after`
-	// fails before that, discard the copy.
+	// Set if the copy is now the table at this index: resume after it. A message without it is continued by the next, as in the
+	// first list or for a large append, so apply them together. If the stream fails in between, discard them.
 	Through       *uint64 `protobuf:"varint,2,opt,name=through,proto3,oneof" json:"through,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -510,17 +528,19 @@ const file_synod_v1_tables_proto_rawDesc = "" +
 	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"N\n" +
 	"\x0fGetRowsResponse\x12!\n" +
 	"\x04rows\x18\x01 \x03(\v2\r.synod.v1.RowR\x04rows\x12\x18\n" +
-	"\athrough\x18\x02 \x01(\x04R\athrough\"\xa4\x01\n" +
+	"\athrough\x18\x02 \x01(\x04R\athrough\"\xc0\x01\n" +
 	"\x0fListRowsRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x14\n" +
 	"\x05after\x18\x03 \x01(\tR\x05after\x12\x14\n" +
 	"\x05limit\x18\x04 \x01(\rR\x05limit\x127\n" +
-	"\vconsistency\x18\x05 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"c\n" +
+	"\vconsistency\x18\x05 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x1a\n" +
+	"\bposition\x18\x06 \x01(\tR\bposition\"\x7f\n" +
 	"\x10ListRowsResponse\x12!\n" +
 	"\x04rows\x18\x01 \x03(\v2\r.synod.v1.RowR\x04rows\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\tR\x04next\x12\x18\n" +
-	"\athrough\x18\x03 \x01(\x04R\athrough\"f\n" +
+	"\athrough\x18\x03 \x01(\x04R\athrough\x12\x1a\n" +
+	"\bposition\x18\x04 \x01(\tR\bposition\"f\n" +
 	"\x11WatchTableRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x19\n" +

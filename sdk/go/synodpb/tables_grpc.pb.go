@@ -30,8 +30,8 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Reads tables. The row with the key K in the table T is the last entry of the stream "T:K". Give the category T a
-// retention rule with `keepLast: 1`, so that old values are removed and current ones never expire.
+// Reads tables. The row with the key K in the table T is the last entry of the stream "T:K". To remove old values, give the
+// category T a retention rule with `keepLast: 1`.
 //
 // Writes are appends. A put is an entry with that tag, and a delete is a tombstone. A compare-and-swap has a condition
 // on that stream, with the row's version: 0 if the row must not exist.
@@ -96,8 +96,8 @@ type Tables_WatchTableClient = grpc.ServerStreamingClient[WatchTableResponse]
 // All implementations must embed UnimplementedTablesServer
 // for forward compatibility.
 //
-// Reads tables. The row with the key K in the table T is the last entry of the stream "T:K". Give the category T a
-// retention rule with `keepLast: 1`, so that old values are removed and current ones never expire.
+// Reads tables. The row with the key K in the table T is the last entry of the stream "T:K". To remove old values, give the
+// category T a retention rule with `keepLast: 1`.
 //
 // Writes are appends. A put is an entry with that tag, and a delete is a tombstone. A compare-and-swap has a condition
 // on that stream, with the row's version: 0 if the row must not exist.

@@ -113,7 +113,7 @@ def test_readers_continue_past_a_purged_stream(synod_cluster, synod_log):
     assert [event.position for event in dcb.read(after=kept - 2)] == [kept]
 
 
-@pytest.mark.synod(retention={"maxAge": "1h"})
+@pytest.mark.synod(retention={"maxAge": "1h", "rules": [{"truncate": True}]})
 def test_readers_do_not_skip_what_the_default_retention_has_removed(synod_cluster, synod_log):
     dcb = module.SynodDCBRecorder(synod_log, "dcb")
     dcb.append([DCBEvent("t", b"", ["a"])] * 3)
@@ -125,6 +125,8 @@ def test_readers_do_not_skip_what_the_default_retention_has_removed(synod_cluste
     for read in (dcb.read, dcb.subscribe):
         with pytest.raises(OperationalError, match="COMPACTED"):
             next(read(after=1))
+    with pytest.raises(ProgrammingError, match="category: bank"):
+        module.SynodFactory(Environment("bank"))
 
 
 @pytest.mark.synod(

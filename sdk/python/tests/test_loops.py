@@ -8,9 +8,11 @@ from datetime import timedelta
 from types import MappingProxyType
 
 import pytest
+from models import MemoryModel
 
-from synod import Aggregate, CompactedError, ConditionFailedError, Last, Query, SynodError
+from synod import Aggregate, CompactedError, ConditionFailedError, Last, Query, Reason, SynodError
 from synod.aio import AsyncClient
+from synod.testing import Cluster
 
 pytestmark = pytest.mark.synod
 COUNT = Aggregate(0, lambda count, _: count + 1)
@@ -56,33 +58,30 @@ def test_a_snapshot_is_used_only_while_it_is_valid(synod_log):
     marked = replace(stream.fold(COUNT), state=100)
     stream.append("")
     assert stream.decide(COUNT, lambda _: [], snapshot=marked).snapshot.state == 101
-    assert stream.fold(COUNT, replace(marked, log_id="other")).state == 2
+    with Cluster(1) as cluster, cluster.client() as other:
+        assert other.stream("a").fold(COUNT, marked).state == 0
+        with pytest.raises(SynodError, match="OTHER_LOG"):
+            other.project(QUERY, MemoryModel(marked.position))
     stream.delete()
     stream.append("")
     assert stream.fold(COUNT, marked).state == 1
 
 
-def test_a_projection_resumes_at_its_position(synod_log):
-    indexes, positions, stop = [], [], threading.Event()
+def test_a_projection_ends_with_the_error_of_its_model(synod_log):
+    def fail(_):
+        raise SynodError(Reason.NO_LEADER, "of the model")
 
-    def apply(entries, position):
-        assert len(entries) <= 500
-        indexes.extend(entry.index for entry in entries)
-        positions.append(position)
-        stop.set()
+    synod_log.stream("a").append("")
+    for apply, message in [(fail, "of the model"), (lambda _: None, "the result of apply")]:
+        with pytest.raises((SynodError, TypeError), match=message):
+            synod_log.project(QUERY, MemoryModel(apply=apply), consumer="report")
+        assert (synod_log.consumers.get("report").index, synod_log.lock("report").get().token) == (0, 0)
 
-    synod_log.append_many([""] * 1200, tags=["a"])
-    synod_log.append("no match")
-    with pytest.raises(ZeroDivisionError):
-        synod_log.project(QUERY, lambda *_: 1 / 0, consumer="report")
-    assert synod_log.consumers.get("report").index == 0
-    synod_log.project(QUERY, apply, stop=stop)
-    synod_log.project(QUERY, apply, position=positions[-1], consumer="report", until="tail")
-    synod_log.project(QUERY, apply, position=positions[-1], until="tail")
-    assert indexes == list(range(1, 1201))
-    assert synod_log.consumers.get("report").index == 1201
-    with pytest.raises(SynodError, match="OTHER_LOG"):
-        synod_log.project(QUERY, apply, position=("other", 1))
+
+def test_a_projection_stops_while_it_waits_for_its_lock(synod_log):
+    with synod_log.lock("report").acquire():
+        threading.Timer(0.1, (stop := threading.Event()).set).start()
+        synod_log.project(QUERY, MemoryModel(position=pytest.fail), consumer="report", stop=stop)
 
 
 def test_the_last_entries_are_followed_by_new_ones(synod_log):
@@ -97,7 +96,12 @@ def test_asyncio_has_the_same_loops(synod_cluster):
     async def run():
         async with AsyncClient() as log:
             stream, batches, texts = log.stream("a"), asyncio.Queue(), []
-            projection = asyncio.create_task(log.project(QUERY, lambda entries, _: batches.put(entries), consumer="c"))
+
+            async def apply(batch):
+                await batches.put(batch.entries)
+                return True
+
+            projection = asyncio.create_task(log.project(QUERY, MemoryModel(apply=apply), consumer="c"))
             await asyncio.gather(*(stream.decide(COUNT, lambda count: [str(count)]) for _ in range(5)))
             while len(texts) < 5:
                 texts += [entry.text for entry in await batches.get()]
@@ -105,14 +109,15 @@ def test_asyncio_has_the_same_loops(synod_cluster):
             projection.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await projection
+            assert await log.locks() == []
             assert [entry.text async for entry in await stream.subscribe(Last(2), until="tail")] == ["3", "4"]
 
     asyncio.run(asyncio.wait_for(run(), 60))
 
 
-@pytest.mark.synod(retention={"maxAge": "1d"})
+@pytest.mark.synod(retention={"maxAge": "1d", "rules": [{"truncate": True}]})
 def test_the_loops_start_after_retention_has_passed_a_timer(synod_cluster, synod_log):
-    stream, indexes = synod_log.stream("a"), []
+    stream, model = synod_log.stream("a"), MemoryModel()
 
     def append_and_expire():
         index, deadline = stream.append("").last_index, time.monotonic() + 60
@@ -129,11 +134,11 @@ def test_the_loops_start_after_retention_has_passed_a_timer(synod_cluster, synod
     assert [entry.index for entry in stream.subscribe(Last(20), retained_only=True, until="tail")] == [2, 4]
 
     with pytest.raises(CompactedError):
-        synod_log.project(QUERY, lambda *_: None)
+        synod_log.project(QUERY, MemoryModel(reset=pytest.fail))
     options = {"consumer": "report", "retained_only": True, "until": "tail"}
-    synod_log.project(QUERY, lambda entries, _: indexes.extend(entry.index for entry in entries), **options)
-    assert (indexes, synod_log.consumers.get("report").index) == ([2, 4], 4)
+    synod_log.project(QUERY, model, **options)
+    assert (model.indexes, synod_log.consumers.get("report").index) == ([2, 4], 4)
     # A rebuild.
     with pytest.raises(ZeroDivisionError):
-        synod_log.project(QUERY, lambda *_: 1 / 0, **options)
+        synod_log.project(QUERY, MemoryModel(apply=lambda _: 1 / 0), **options)
     assert synod_log.consumers.get("report").index == 1

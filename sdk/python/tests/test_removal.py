@@ -5,6 +5,7 @@ import subprocess
 from dataclasses import replace
 
 import pytest
+from models import MemoryModel
 
 from synod import Aggregate, CompactedError, Last, Query, SynodError
 from synod.aio import AsyncClient
@@ -21,18 +22,18 @@ def purge(cluster):
     )
 
 
-def test_a_load_begins_again_after_a_deletion_between_its_pages(synod_log, monkeypatch):
+def test_a_load_begins_again_after_an_erasure_between_its_pages(synod_log, monkeypatch):
     stream, read_page = synod_log.stream("a"), synod_log._batcher.page
     stream.append_many(["x"] * 2000)
 
-    def delete_before_the_second_page(request, timeout):
+    def erase_before_the_second_page(request, timeout):
         if getattr(request, "from") > 1:
             monkeypatch.setattr(synod_log._batcher, "page", read_page)
-            stream.delete()
+            stream.delete(erase=True)
             stream.append("new")
         return read_page(request, timeout)
 
-    monkeypatch.setattr(synod_log._batcher, "page", delete_before_the_second_page)
+    monkeypatch.setattr(synod_log._batcher, "page", erase_before_the_second_page)
     assert stream.fold(TEXTS).state == "new"
 
 
@@ -40,15 +41,14 @@ def test_a_load_begins_again_after_a_deletion_between_its_pages(synod_log, monke
 def test_a_snapshot_learns_of_a_redaction_and_of_an_expiry(synod_cluster, synod_log):
     cart = synod_log.stream("cart:1")
     cart.append("address", tags=["user:1"])
-    snapshot, notices = cart.fold(TEXTS), cart.subscribe(2, notices=True)
+    snapshot, events = cart.fold(TEXTS), cart.subscribe(2)
     synod_log.stream("user:1").delete(erase=True)
-    assert notices.next(timeout=60).redaction_marker
     snapshot = cart.fold(TEXTS, snapshot)
     assert snapshot.state == ""
     assert cart.fold(TEXTS, replace(snapshot, state="kept")).state == "kept"
     synod_cluster.advance_time(7200)
     synod_cluster.advance_time(7200)
-    assert notices.next(timeout=60).tombstone == "idle"
+    assert events.next(timeout=60).tombstone == "idle"
     with pytest.raises(CompactedError, match="expired"):
         cart.fold(TEXTS, snapshot)
 
@@ -65,32 +65,29 @@ def test_a_projection_that_is_out_of_date_fails_or_is_rebuilt(synod_cluster, syn
         async with AsyncClient() as log:
             await log.project(*arguments, **options)
 
-    def project(can_reset=False, **options):
-        calls = []
-        options.update(
-            position=(synod_log.log_id(), 1), until="tail", reset=(lambda: calls.append("reset")) if can_reset else None
-        )
-
-        def apply(entries, _):
-            calls.extend("marker" if entry.redaction_marker else entry.text for entry in entries)
-
+    def project():
         if uses_asyncio:
-            asyncio.run(project_on_loop(ORDERS, apply, **options))
+            asyncio.run(project_on_loop(ORDERS, model, consumer="report", until="tail"))
         else:
-            synod_log.project(ORDERS, apply, **options)
-        return calls
+            synod_log.project(ORDERS, model, consumer="report", until="tail")
+        return model.indexes
 
-    synod_log.append("address", tags=["order:1", "user:1"])
-    synod_log.stream("user:1").delete(erase=True)
-    assert project(redaction_markers=True) == ["marker"]
-    with pytest.raises(CompactedError, match="redacted"):
-        project()
-    assert project(can_reset=True) == ["reset", ""]
+    def reset(previous):
+        assert previous == model.stored
+        model.stored, model.indexes = "", []
+        return True
+
+    model = MemoryModel()
+    for name in ("order:1", "order:2"):
+        synod_log.stream(name).append("")
+    assert project() == [1, 2]
+    synod_log.consumers.delete("report")
     synod_log.stream("order:1").delete()
     purge(synod_cluster)
     with pytest.raises(CompactedError):
-        project(redaction_markers=True)
-    assert project(can_reset=True) == ["reset"]
+        project()
+    model.reset = reset
+    assert project() == [2]
 
 
 class Counter(Machine):

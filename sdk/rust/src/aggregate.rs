@@ -4,8 +4,8 @@ use crate::read::state;
 use crate::retry::{Backoff, deadline_after, with_retries};
 use crate::stream_cache::StreamCopy;
 use crate::{
-    AppendError, AppendOptions, Appended, Change, Deduplication, Entry, EventStream, LoadOptions, NewEntry,
-    Reason, RequestError, Resource, read,
+    AppendError, AppendOptions, Appended, Change, Consistency, Deduplication, Entry, EventStream,
+    LoadOptions, NewEntry, Reason, RequestError, Resource, read,
 };
 use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -29,23 +29,17 @@ pub struct Snapshot<S> {
     pub state: S,
     /// The index of its last entry; 0 if there is none.
     pub version: u64,
-    /// The log that the version belongs to.
-    pub log_id: String,
-    /// The index of the log at which the state was current; 0 if that was not stored.
-    pub through: u64,
+    /// Where the stream was read: an opaque text, by which the log tells whether the state is still valid.
+    pub position: String,
 }
 
 impl<S: Aggregate> Snapshot<S> {
-    fn start(log_id: String) -> Snapshot<S> {
-        Snapshot { log_id, ..Snapshot::default() }
-    }
-
-    fn advance(mut self, entries: &[Entry], through: u64) -> Snapshot<S> {
+    fn advance(mut self, entries: &[Entry], position: &str) -> Snapshot<S> {
         for entry in entries {
             self.state.evolve(entry);
             self.version = entry.index;
         }
-        Snapshot { through, ..self }
+        Snapshot { position: position.to_owned(), ..self }
     }
 }
 
@@ -83,29 +77,23 @@ impl EventStream {
         &self,
         snapshot: Option<Snapshot<S>>,
     ) -> Result<Snapshot<S>, RequestError> {
-        let log_id = self.client.log_id().await?;
-        if let Some(old) = snapshot.filter(|old| old.log_id == log_id && old.version > 0) {
-            let options = LoadOptions {
-                start: old.through.max(old.version).saturating_add(1),
-                ..LoadOptions::default()
-            };
-            match state::read_pages(&self.client, self.query(), options, String::new()).await {
+        if let Some(old) = snapshot.filter(|old| !old.position.is_empty() && old.version > 0) {
+            let options = LoadOptions { start: old.version.saturating_add(1), ..LoadOptions::default() };
+            match state::read_pages(&self.client, self.query(), options, old.position.clone()).await {
                 Ok(loaded) => {
                     state::check_start(options.start, loaded.through)?;
-                    return Ok(old.advance(&loaded.entries, loaded.through));
+                    return Ok(old.advance(&loaded.entries, &loaded.position));
                 }
-                // The application's snapshot may be the only record of the expired entries.
-                Err(RequestError { can_reload: Some(false), .. }) => {
-                    let message = "the stream, or entries that the snapshot lacks, may have expired: fold without the snapshot \
-                                   for the state of what remains";
-                    return Err(RequestError::local(Reason::Compacted, message));
-                }
-                Err(RequestError { can_reload: Some(true), .. }) => {}
+                Err(
+                    RequestError { can_reload: Some(true), .. }
+                    | RequestError { reason: Reason::OtherLog, .. },
+                ) => {}
+                // After an expiry, the application's snapshot may be the only record of the entries.
                 Err(error) => return Err(error),
             }
         }
         let loaded = state::load(&self.client, self.query(), LoadOptions::default()).await?;
-        Ok(Snapshot::start(log_id).advance(&loaded.entries, loaded.through))
+        Ok(Snapshot::default().advance(&loaded.entries, &loaded.position))
     }
 
     /// Appends the entries or the [`Change`] that `decide` returns for the stream's current state. If another writer comes first, it decides
@@ -147,16 +135,14 @@ impl EventStream {
             let message = "the deadline passed while earlier decisions on the stream were in progress";
             return Err(DecideError::Load(RequestError::local(Reason::Deadline, message)));
         };
-        let log_id = self.client.log_id().await.map_err(DecideError::Load)?;
-        let mut command = Command::new(self, log_id, snapshot.is_some());
+        let mut command = Command::new(self, snapshot.is_some());
         if let Some(result) = Box::pin(command.speculate(&options, &mut decide)).await {
             return result.map_err(DecideError::Append);
         }
         let mut is_first = true;
         loop {
             let current = Box::pin(command.reload(snapshot)).await.map_err(DecideError::Load)?;
-            let first_result =
-                self.first_result(&options, current.through).await.map_err(DecideError::Load)?;
+            let first_result = self.first_result(&options).await.map_err(DecideError::Load)?;
             if first_result.is_some() {
                 return Ok(Decision { snapshot: current, appended: first_result });
             }
@@ -173,7 +159,7 @@ impl EventStream {
             }
             snapshot = Some(current);
             // The position may have been the cause, and a state that was just read needs none.
-            (command.should_keep, command.known.position) = (false, String::new());
+            (command.should_keep, command.known.is_cacheable) = (false, false);
             if std::mem::take(&mut is_first) {
                 continue;
             }
@@ -183,17 +169,13 @@ impl EventStream {
         }
     }
 
-    /// Returns the append that has used the command's key. The lookup includes the index `through` of the load, so the command
+    /// Returns the append that has used the command's key. The lookup includes all that the client has read, so the command
     /// is never decided on a state that has its own entries.
-    async fn first_result(
-        &self,
-        options: &AppendOptions,
-        through: u64,
-    ) -> Result<Option<Appended>, RequestError> {
+    async fn first_result(&self, options: &AppendOptions) -> Result<Option<Appended>, RequestError> {
         let Deduplication::Key(key) = &options.deduplication else { return Ok(None) };
         let (channel, timeout) =
             (&self.client.channels.requests, options.timeout.unwrap_or(self.client.timeout));
-        let consistency = Some(read::sequential(through));
+        let consistency = Consistency::Sequential.to_wire(&self.client.seen);
         let request = LookupKeyRequest { key: Some(key.to_wire()), stream: self.tag.clone(), consistency };
         let send = |request| async { read::log(channel.clone()).lookup_key(request).await };
         let appended = with_retries(timeout, request, send).await?.appended.map(Appended::from);
@@ -207,7 +189,6 @@ impl EventStream {
 /// What one call of `decide` knows of its stream.
 struct Command<'a> {
     stream: &'a EventStream,
-    log_id: String,
     /// The state continues a snapshot of the application, so `known` stays empty.
     has_snapshot: bool,
     known: StreamCopy,
@@ -218,11 +199,11 @@ struct Command<'a> {
 }
 
 impl<'a> Command<'a> {
-    fn new(stream: &'a EventStream, log_id: String, has_snapshot: bool) -> Command<'a> {
+    fn new(stream: &'a EventStream, has_snapshot: bool) -> Command<'a> {
         let mut cache = stream.client.stream_cache();
         let known = cache.take(&stream.tag).filter(|_| !has_snapshot);
         let (is_remembered, should_keep) = (known.is_some(), !has_snapshot && cache.admit());
-        Command { stream, log_id, has_snapshot, known: known.unwrap_or_default(), is_remembered, should_keep }
+        Command { stream, has_snapshot, known: known.unwrap_or_default(), is_remembered, should_keep }
     }
 
     /// Makes an attempt on the remembered entries. The condition protects only a decision that is appended, so any other result
@@ -243,8 +224,7 @@ impl<'a> Command<'a> {
         }
         let mut options = options.clone();
         let attempt = AssertUnwindSafe(|| {
-            let snapshot =
-                Snapshot::start(self.log_id.clone()).advance(&self.known.entries, self.known.through);
+            let snapshot = Snapshot::default().advance(&self.known.entries, &self.known.position);
             let change: Change = decide(&snapshot.state).ok()?.into();
             Some((snapshot, change.merge_into(&mut options).ok()?))
         });
@@ -278,11 +258,11 @@ impl<'a> Command<'a> {
         let (client, before) = (&self.stream.client, self.known.version());
         let (known, kept) = std::mem::take(&mut self.known).refresh(client, self.stream.query()).await?;
         if std::mem::take(&mut self.is_remembered) {
-            client.stream_cache().record(before == known.version() && !known.position.is_empty());
+            client.stream_cache().record(before == known.version() && known.is_cacheable);
         }
         let current = match previous {
-            Some(previous) if kept > 0 => previous.advance(&known.entries[kept..], known.through),
-            _ => Snapshot::start(self.log_id.clone()).advance(&known.entries, known.through),
+            Some(previous) if kept > 0 => previous.advance(&known.entries[kept..], &known.position),
+            _ => Snapshot::default().advance(&known.entries, &known.position),
         };
         self.known = known;
         Ok(current)
@@ -299,7 +279,8 @@ impl<'a> Command<'a> {
         self.should_keep &= options.conditions.is_empty();
         // The copy is lost if the outcome is unknown, also because this future is dropped.
         let known = std::mem::take(&mut self.known);
-        let position = if self.should_keep { known.position.clone() } else { String::new() };
+        let position =
+            if self.should_keep && known.is_cacheable { known.position.clone() } else { String::new() };
         match self.stream.append_at(entries, Some(version), position, options).await {
             Ok(accepted) => {
                 let appended = accepted.appended;

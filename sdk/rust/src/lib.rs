@@ -130,7 +130,9 @@ pub use events::{ConnectionEvent, ConnectionEvents};
 pub use listing::{ListOptions, StreamInfo};
 pub use lock_watch::{LockEvent, LockState};
 pub use locks::{Lock, LockGuard, LockHolder, LockOptions};
-pub use projection::{Position, ProjectOptions};
+#[cfg(feature = "machine")]
+pub use machine::position::Position;
+pub use projection::{Batch, ProjectOptions, ReadModel};
 pub use query::{Condition, Query, QueryItem};
 pub use queues::{
     Cancellation, Job, JobError, JobInfo, JobOutcome, JobState, OnDeadLetter, Queue, QueueOptions, QueueSet,
@@ -145,7 +147,7 @@ pub use status::{MemberState, Role, Status, Tail};
 pub use streams::EventStream;
 pub use synod_proto::ErrorKind;
 pub use synod_proto::v1::{Outcome, Reason, Resource};
-pub use tables::{Row, Table, TableEvent};
+pub use tables::{Row, RowChange, Table, TableEvent};
 pub use tombstone::Tombstone;
 
 use bytes::Bytes;

@@ -35,11 +35,19 @@ pub struct StreamInfo {
 }
 
 impl Client {
-    /// Returns the streams that have entries, in the byte order of their names. A long list is not one view of the log.
+    /// Returns the streams that have entries, in the byte order of their names. All pages show the log at one index.
     ///
     /// # Errors
     /// See [`RequestError`]. The timeout applies to each page.
     pub async fn streams(&self, options: ListOptions) -> Result<Vec<StreamInfo>, RequestError> {
+        match self.stream_pages(options.clone()).await {
+            // The log has removed a part of the state that the first page showed.
+            Err(RequestError { reason: v1::Reason::Compacted, .. }) => self.stream_pages(options).await,
+            result => result,
+        }
+    }
+
+    async fn stream_pages(&self, options: ListOptions) -> Result<Vec<StreamInfo>, RequestError> {
         let ListOptions { category, mut after, limit, consistency } = options;
         if category.as_deref() == Some("") {
             return Err(RequestError::invalid_argument("the category is empty: `None` lists all streams"));
@@ -47,10 +55,12 @@ impl Client {
         let category = category.unwrap_or_default();
         let send = |request| async { log(self.channels.requests.clone()).list_streams(request).await };
         let (mut streams, wanted) = (Vec::new(), limit.unwrap_or(usize::MAX));
+        let mut position = String::new();
         while streams.len() < wanted {
             let limit = u32::try_from(wanted - streams.len()).unwrap_or(u32::MAX).min(PAGE_NAMES);
             let consistency = consistency.to_wire(&self.seen);
-            let request = ListStreamsRequest { category: category.clone(), after, limit, consistency };
+            let request =
+                ListStreamsRequest { category: category.clone(), after, position, limit, consistency };
             let page = with_retries(self.timeout, request, send).await?;
             for v1::StreamInfo { name, version, time } in page.streams {
                 self.not_before(version);
@@ -59,7 +69,7 @@ impl Client {
             if page.next.is_empty() {
                 break;
             }
-            after = page.next;
+            (after, position) = (page.next, page.position);
         }
         Ok(streams)
     }

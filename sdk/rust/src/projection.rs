@@ -1,48 +1,90 @@
-//! Projections: batches of entries, each with the position to store (docs: decisions/0176).
+//! Projections: one writer copies whole appends into a read model (docs: decisions/0325).
 
+use crate::error::status_to_error;
+use crate::retry::{ATTEMPT_TIMEOUT, IDLE_TIMEOUT};
 use crate::{
-    Client, Consistency, Entry, Query, Reason, RegisterOptions, RequestError, SubscribeOptions, Subscription,
-    Until,
+    Client, Entry, LockGuard, LockOptions, Query, Reason, RegisterOptions, RequestError, Until, query, read,
 };
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use synod_proto::v1::subscribe_request::{End, Start};
+use synod_proto::v1::{AtTail, ReadMode, SubscribeRequest, SubscribeResponse};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tonic::{Request, Streaming};
 
+/// A batch with this many entries takes no further message.
 const BATCH_ENTRIES: usize = 500;
-/// How long a batch waits for more entries after its first.
+/// How long a batch waits for more messages after its first.
 const LINGER: Duration = Duration::from_millis(10);
-/// How often a projection without matches checks whether its position has moved.
-const IDLE_INTERVAL: Duration = Duration::from_secs(1);
-/// Pause before a projection is rebuilt, and between the attempts during an outage.
-const REBUILD_DELAY: Duration = Duration::from_millis(200);
+/// The pause between two attempts.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// How long an attempt waits for the release of its lock.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How far a projection has come. Store it in the same transaction as the projection's data.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Position {
-    /// The log that the index belongs to.
-    pub log_id: String,
-    /// Every match up to this index is in the projection.
-    pub index: u64,
+/// What a read model stores in one transaction.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Batch {
+    /// The matches and tombstones of whole appends. There are none if only the position has moved.
+    pub entries: Vec<Entry>,
+    /// The position that the read model must have; empty at the beginning.
+    pub previous: String,
+    /// The position to store in its place.
+    pub position: String,
+    /// The read model then has every match up to this index.
+    pub through: u64,
+}
+
+/// The data that [`Client::project`] keeps up to date. Implement the methods as `async fn`.
+pub trait ReadModel {
+    /// The error of the model, which ends the projection.
+    type Error: From<RequestError>;
+
+    /// Returns the stored position; empty if there is none.
+    fn position(&mut self) -> impl Future<Output = Result<String, Self::Error>> + Send;
+
+    /// In one transaction: if the stored position is `batch.previous`, stores the entries and `batch.position`. Returns whether
+    /// it was.
+    fn apply(&mut self, batch: Batch) -> impl Future<Output = Result<bool, Self::Error>> + Send;
+
+    /// Removes what the model has copied from entries that an erasure has redacted since. It may get an entry twice, or one that
+    /// the model never had. By default the projection stops with `Reason::Compacted`.
+    fn redact(&mut self, _entries: Vec<Entry>) -> impl Future<Output = Result<(), Self::Error>> + Send {
+        let message =
+            "an erasure has redacted entries that the read model may have: implement ReadModel::redact";
+        async move { Err(RequestError::local(Reason::Compacted, message).into()) }
+    }
+
+    /// Deletes the data and the position in one transaction if the position is `previous`, and returns whether it was. It is
+    /// called only if the model has missed a removal, and the log can rebuild it. By default the projection stops with
+    /// `Reason::Compacted`.
+    fn reset(&mut self, _previous: String) -> impl Future<Output = Result<bool, Self::Error>> + Send {
+        let message = "the read model has missed a removal: delete its data and its position, or implement ReadModel::reset";
+        async move {
+            Err(RequestError { can_reload: Some(true), ..RequestError::local(Reason::Compacted, message) }
+                .into())
+        }
+    }
 }
 
 /// Options of [`Client::project`].
 #[derive(Clone, Debug, Default)]
 pub struct ProjectOptions {
-    /// The stored position; `None` begins with the first entry.
-    pub position: Option<Position>,
-    /// A consumer to register and advance, so that the log keeps entries and tombstones until the projection has them.
+    /// A consumer to register and advance, so that the log keeps entries until the model has them. The projection first waits for
+    /// the lock of this name, so any number of processes can run it, and one writes. A remote client needs `consume` and `lock`.
     pub consumer: Option<String>,
-    /// See [`SubscribeOptions::retained_only`].
+    /// See [`crate::SubscribeOptions::retained_only`].
     pub retained_only: bool,
     /// Where it ends.
     pub until: Until,
-    /// Set it if `apply` handles [redaction markers](Entry::redaction_marker). Otherwise a marker makes the projection out of date.
-    pub redaction_markers: bool,
 }
 
-/// Why a projection has stopped following its subscription.
+/// Why an attempt has not reached the end of the projection.
 enum Interruption<E> {
+    /// The lock was lost, or the stored position has changed.
+    Restart,
     Log(RequestError),
-    Application(E),
+    /// It causes neither a retry nor a reset.
+    Model(E),
 }
 
 impl<E> From<RequestError> for Interruption<E> {
@@ -52,181 +94,196 @@ impl<E> From<RequestError> for Interruption<E> {
 }
 
 impl Client {
-    /// Calls `apply` with the matches of `query` in batches of at most 500, and with the position after each batch. A batch
-    /// is empty if only the position has moved. Once it has started, outages are waited out; drop the future to stop.
+    /// Keeps a read model up to date with the matches of `query`, in batches of whole appends. Once it has started, outages are
+    /// waited out; drop the future to stop.
     ///
     /// # Errors
-    /// Returns the error of `apply`, or that of the subscription. After `Reason::OtherLog` or `Reason::Compacted`, rebuild
-    /// the projection: empty it, and pass no position, which also moves the consumer back. [`Client::project_with_reset`] does
-    /// that after `Reason::Compacted`, which means that the projection has missed a removal or a redaction.
-    pub async fn project<E: From<RequestError>, F: Future<Output = Result<(), E>>>(
+    /// Those of the model, `Reason::OtherLog` after a restore, and `Reason::Compacted` if the model cannot be brought up to date.
+    pub async fn project<M: ReadModel>(
         &self,
         query: Query,
+        model: &mut M,
         options: ProjectOptions,
-        mut apply: impl FnMut(Vec<Entry>, Position) -> F,
-    ) -> Result<(), E> {
-        let (subscription, position) = self.open_projection(&query, &options).await?;
-        match self.follow_projection(subscription, position, &options, &mut apply).await {
-            Ok(()) => Ok(()),
-            Err(Interruption::Log(error)) => Err(error.into()),
-            Err(Interruption::Application(error)) => Err(error),
-        }
-    }
-
-    /// Like [`Client::project`], but rebuilds a projection that is out of date. `reset` must delete its data and its position.
-    ///
-    /// # Errors
-    /// As [`Client::project`]. `Reason::Compacted` means that the log cannot rebuild the projection, which was then not reset.
-    pub async fn project_with_reset<E, F, R>(
-        &self,
-        query: Query,
-        mut options: ProjectOptions,
-        mut apply: impl FnMut(Vec<Entry>, Position) -> F,
-        mut reset: impl FnMut() -> R,
-    ) -> Result<(), E>
-    where
-        E: From<RequestError>,
-        F: Future<Output = Result<(), E>>,
-        R: Future<Output = Result<(), E>>,
-    {
-        let mut opened = self.open_projection(&query, &options).await;
-        options.position = None;
-        loop {
-            let error = match opened {
-                Ok((subscription, position)) => {
-                    match self.follow_projection(subscription, position, &options, &mut apply).await {
-                        Ok(()) => return Ok(()),
-                        Err(Interruption::Application(error)) => return Err(error),
-                        Err(Interruption::Log(error)) => error,
-                    }
-                }
-                Err(error) => error,
-            };
-            if error.reason != Reason::Compacted {
-                return Err(error.into());
-            }
-            tracing::warn!(%error, "the projection is out of date");
-            // The subscription comes first: data that the log cannot rebuild must not be deleted.
-            opened = Ok(self.reopen_projection(&query, &options).await?);
-            reset().await?;
-        }
-    }
-
-    /// Fails with `Reason::OtherLog` if a stored position is of another log, or beyond the end of this one.
-    pub(crate) async fn check_position(&self, position: &Position) -> Result<(), RequestError> {
-        if position.log_id != self.log_id().await? && !self.continues(&position.log_id).await? {
-            let message = "the position belongs to another log: rebuild your copy, without a position";
-            return Err(RequestError::local(Reason::OtherLog, message));
-        }
-        // The first read needs no leader. The second tells a member that lags from a log that has lost entries.
-        if position.index > 0
-            && self.tail(Consistency::Sequential).await? < position.index
-            && self.tail(Consistency::Linearizable).await? < position.index
-        {
-            let message = "the position is beyond the end of the log, which was rolled back: rebuild your copy, without a position";
-            return Err(RequestError::local(Reason::OtherLog, message));
-        }
-        Ok(())
-    }
-
-    async fn open_projection(
-        &self,
-        query: &Query,
-        options: &ProjectOptions,
-    ) -> Result<(Subscription, Position), RequestError> {
-        let log_id = self.log_id().await?;
-        if let Some(position) = &options.position {
-            self.check_position(position).await?;
-        }
-        let index = options.position.as_ref().map_or(0, |position| position.index);
-        let ProjectOptions { retained_only, until, .. } = *options;
-        let options = SubscribeOptions {
-            query: Some(query.clone()),
+    ) -> Result<(), M::Error> {
+        let ProjectOptions { consumer, retained_only, until } = options;
+        let request = SubscribeRequest {
+            start: Some(Start::From(1)),
+            query: query::filter(Some(query))?,
+            mode: ReadMode::Changes.into(),
+            consumer: consumer.clone().unwrap_or_default(),
             retained_only,
-            until,
-            notices: true,
-            ..SubscribeOptions::default()
+            end: match until {
+                Until::Never => None,
+                Until::Index(index) => Some(End::Until(index)),
+                // Only the member knows whether the redactions of an erasure are still to come.
+                Until::Tail => Some(End::Tail(AtTail {})),
+            },
+            ..SubscribeRequest::default()
         };
-        Ok((self.subscribe_with(index.saturating_add(1), options).await?, Position { log_id, index }))
-    }
-
-    async fn reopen_projection(
-        &self,
-        query: &Query,
-        options: &ProjectOptions,
-    ) -> Result<(Subscription, Position), RequestError> {
+        // A wrong address fails here.
+        self.log_id().await?;
+        let mut projection = Projection { client: self, model, request, consumer, recorded: 0 };
         loop {
-            tokio::time::sleep(REBUILD_DELAY).await;
-            match self.open_projection(query, options).await {
-                Err(error) if !error.is_final() => tracing::warn!(%error, "the projection waits for the log"),
-                result => return result,
+            match Box::pin(projection.attempt()).await {
+                Ok(()) => return Ok(()),
+                Err(Interruption::Model(error)) => return Err(error),
+                Err(Interruption::Log(error)) if error.is_final() => return Err(error.into()),
+                Err(Interruption::Log(error)) => tracing::warn!(%error, "the projection waits for the log"),
+                Err(Interruption::Restart) => {}
             }
-        }
-    }
-
-    async fn follow_projection<E, F: Future<Output = Result<(), E>>>(
-        &self,
-        mut subscription: Subscription,
-        Position { log_id, mut index }: Position,
-        options: &ProjectOptions,
-        apply: &mut impl FnMut(Vec<Entry>, Position) -> F,
-    ) -> Result<(), Interruption<E>> {
-        let consumer = &options.consumer;
-        let mut recorded = match consumer {
-            Some(name) => self.register_projection(name, index == 0).await?,
-            None => 0,
-        };
-        loop {
-            let (entries, has_ended) = next_batch(&mut subscription).await?;
-            if !options.redaction_markers && entries.iter().any(|entry| entry.redaction_marker) {
-                let message = "an erasure has redacted entries that the projection may have: rebuild it, or handle redaction markers";
-                return Err(RequestError::local(Reason::Compacted, message).into());
-            }
-            if subscription.through() > index {
-                index = subscription.through();
-                apply(entries, Position { log_id: log_id.clone(), index })
-                    .await
-                    .map_err(Interruption::Application)?;
-            }
-            if let Some(name) = consumer.as_ref().filter(|_| recorded < index) {
-                match self.consumers().advance(name, index).await {
-                    Ok(advanced) => recorded = advanced,
-                    Err(error) if error.is_final() => return Err(error.into()),
-                    Err(error) => tracing::warn!(%error, "the consumer will be advanced later"),
-                }
-            }
-            if has_ended {
-                return Ok(());
-            }
-        }
-    }
-
-    /// Returns the consumer's index. A rebuild moves it back to the log's start, so that what it had missed no longer counts.
-    async fn register_projection(&self, name: &str, is_rebuild: bool) -> Result<u64, RequestError> {
-        let consumers = self.consumers();
-        let registered = consumers.register_with(name, RegisterOptions::default()).await?;
-        if registered.created || !is_rebuild {
-            return Ok(registered.index);
-        }
-        match consumers.seek(name, 0).await {
-            Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. }) => {
-                consumers.seek(name, first.saturating_sub(1)).await
-            }
-            result => result,
+            sleep(RETRY_DELAY).await;
         }
     }
 }
 
-/// Returns the next entries, and whether the subscription has ended.
-async fn next_batch(subscription: &mut Subscription) -> Result<(Vec<Entry>, bool), RequestError> {
-    let (mut entries, mut deadline) = (Vec::new(), Instant::now() + IDLE_INTERVAL);
-    while entries.len() < BATCH_ENTRIES {
-        let Ok(next) = timeout_at(deadline, subscription.recv()).await else { break };
-        let Some(entry) = next? else { return Ok((entries, true)) };
-        if entries.is_empty() {
-            deadline = Instant::now() + LINGER;
+/// One call of `project`. Whatever interrupts it, it takes the lock again and continues at the stored position.
+struct Projection<'a, M> {
+    client: &'a Client,
+    model: &'a mut M,
+    /// Its position is that of the read model.
+    request: SubscribeRequest,
+    consumer: Option<String>,
+    /// The index of the consumer.
+    recorded: u64,
+}
+
+impl<M: ReadModel> Projection<'_, M> {
+    /// Holds the lock once.
+    async fn attempt(&mut self) -> Result<(), Interruption<M::Error>> {
+        let lock = match &self.consumer {
+            Some(name) => Some(self.client.lock(name).acquire(LockOptions::default()).await?),
+            None => None,
+        };
+        let result = match self.follow(lock.as_ref()).await {
+            Err(Interruption::Log(error)) if error.can_reload == Some(true) => self.reset(error).await,
+            result => result,
+        };
+        if let Some(lock) = lock {
+            // If this fails, the lock expires.
+            let _ = timeout(RELEASE_TIMEOUT, lock.release()).await;
         }
-        entries.push(entry);
+        result
     }
-    Ok((entries, false))
+
+    async fn follow(&mut self, lock: Option<&LockGuard>) -> Result<(), Interruption<M::Error>> {
+        // Only now: the previous holder of the lock has moved the position.
+        self.request.position = self.model.position().await.map_err(Interruption::Model)?;
+        self.register(self.request.position.is_empty()).await?;
+        let mut messages = Messages::open(self.client, self.request.clone()).await?;
+        // A heartbeat ends each wait, so an idle projection notices the loss of its lock too.
+        while let Some(message) = messages.next_merged().await? {
+            if lock.is_some_and(|lock| !lock.is_held()) {
+                return Err(Interruption::Restart);
+            }
+            let through = message.through;
+            if !self.store(message).await.map_err(Interruption::Model)? {
+                tracing::warn!("another writer has moved the position of the read model");
+                return Err(Interruption::Restart);
+            }
+            self.advance(through).await?;
+        }
+        if self.request.end.is_some() { Ok(()) } else { Err(Interruption::Restart) }
+    }
+
+    /// Returns false if another writer came first.
+    async fn store(&mut self, message: SubscribeResponse) -> Result<bool, M::Error> {
+        let SubscribeResponse { entries, redacted, position, through, .. } = message;
+        self.client.not_before(through);
+        if !redacted.is_empty() {
+            self.model.redact(redacted.into_iter().map(Entry::from).collect()).await?;
+        }
+        if position == self.request.position {
+            return Ok(true);
+        }
+        let previous = std::mem::replace(&mut self.request.position, position.clone());
+        let entries = entries.into_iter().map(Entry::from).collect();
+        self.model.apply(Batch { entries, previous, position, through }).await
+    }
+
+    async fn reset(&mut self, error: RequestError) -> Result<(), Interruption<M::Error>> {
+        tracing::warn!(%error, "the read model is out of date");
+        // From now on the log keeps what the rebuild needs.
+        self.register(true).await?;
+        self.model.reset(self.request.position.clone()).await.map_err(Interruption::Model)?;
+        Err(Interruption::Restart)
+    }
+
+    async fn register(&mut self, from_start: bool) -> Result<(), RequestError> {
+        let Some(name) = &self.consumer else { return Ok(()) };
+        let registered = self.client.consumers().register_with(name, RegisterOptions::default()).await?;
+        self.recorded = registered.index;
+        if from_start && !registered.created {
+            self.recorded = seek(self.client, name, 0).await?;
+        }
+        Ok(())
+    }
+
+    async fn advance(&mut self, index: u64) -> Result<(), RequestError> {
+        let Some(name) = self.consumer.as_ref().filter(|_| index > self.recorded) else { return Ok(()) };
+        self.recorded = match self.client.consumers().advance(name, index).await {
+            // A removal has passed the consumer. The subscription would have failed if that concerned its query.
+            Err(RequestError { reason: Reason::Compacted, .. }) => seek(self.client, name, index).await?,
+            result => result?,
+        };
+        Ok(())
+    }
+}
+
+/// Moves a consumer to an index, or as close to it as the log allows.
+async fn seek(client: &Client, name: &str, mut index: u64) -> Result<u64, RequestError> {
+    loop {
+        match client.consumers().seek(name, index).await {
+            Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. })
+                if first > index + 1 =>
+            {
+                index = first - 1
+            }
+            result => return result,
+        }
+    }
+}
+
+/// The messages of one subscription. Each ends where an append ends, so they are merged but never split.
+struct Messages {
+    stream: Streaming<SubscribeResponse>,
+    /// What has ended the last batch.
+    pending: Option<Result<Option<SubscribeResponse>, RequestError>>,
+}
+
+impl Messages {
+    async fn open(client: &Client, request: SubscribeRequest) -> Result<Messages, RequestError> {
+        let mut request = Request::new(request);
+        // The timeout is for the beginning of the response.
+        request.set_timeout(ATTEMPT_TIMEOUT);
+        let response = read::log(client.channels.requests.clone()).subscribe(request).await;
+        Ok(Messages { stream: response.map_err(status_to_error)?.into_inner(), pending: None })
+    }
+
+    async fn next(&mut self) -> Result<Option<SubscribeResponse>, RequestError> {
+        if let Some(pending) = self.pending.take() {
+            return pending;
+        }
+        match timeout(IDLE_TIMEOUT, self.stream.message()).await {
+            Ok(message) => message.map_err(status_to_error),
+            Err(_) => Err(RequestError::local(Reason::Transport, "the member sends nothing on the stream")),
+        }
+    }
+
+    /// Returns the messages that have arrived, as one; `None` after the last.
+    async fn next_merged(&mut self) -> Result<Option<SubscribeResponse>, RequestError> {
+        let Some(mut merged) = self.next().await? else { return Ok(None) };
+        let deadline = Instant::now() + LINGER;
+        while merged.entries.len() < BATCH_ENTRIES && self.pending.is_none() {
+            let Ok(next) = timeout_at(deadline, self.next()).await else { break };
+            match next {
+                // Otherwise it may redact entries of this batch, which must be stored first.
+                Ok(Some(message)) if message.redacted.is_empty() => {
+                    merged.entries.extend(message.entries);
+                    (merged.position, merged.through) = (message.position, message.through);
+                }
+                other => self.pending = Some(other),
+            }
+        }
+        Ok(Some(merged))
+    }
 }

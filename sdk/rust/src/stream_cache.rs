@@ -27,8 +27,10 @@ const SAMPLE_INTERVAL: u64 = 8;
 pub(crate) struct StreamCopy {
     pub(crate) entries: Vec<Entry>,
     pub(crate) through: u64,
-    /// The position of its read. It is empty if that was not cacheable: the copy must not outlive the call then.
+    /// The position of its last read.
     pub(crate) position: String,
+    /// Whether the copy may outlive the call.
+    pub(crate) is_cacheable: bool,
     /// The number of first entries that have been in the cache, and their size.
     detached: usize,
     bytes: usize,
@@ -49,21 +51,21 @@ impl StreamCopy {
         if kept > SHORT_STREAM {
             let options = LoadOptions { start: self.through + 1, ..LoadOptions::default() };
             match state::read_pages(client, query.clone(), options, self.position.clone()).await {
-                // A copy without a position was read during this call, so only a reset invalidates it.
-                Ok(later)
-                    if (self.position.is_empty() || !later.position.is_empty())
-                        && later.through >= self.through =>
-                {
+                // A copy that is not cacheable was read during this call, so only a reset invalidates it.
+                Ok(later) if (!self.is_cacheable || later.is_cacheable) && later.through >= self.through => {
                     self.entries.extend(later.entries);
-                    return Ok((StreamCopy { through: later.through, ..self }, kept));
+                    return Ok((
+                        StreamCopy { through: later.through, position: later.position, ..self },
+                        kept,
+                    ));
                 }
                 Ok(_) | Err(RequestError { reason: Reason::Compacted | Reason::BeyondTail, .. }) => {}
                 Err(error) => return Err(error),
             }
         }
-        let Loaded { entries, through, position, .. } =
+        let Loaded { entries, through, position, is_cacheable, .. } =
             state::load(client, query, LoadOptions::default()).await?;
-        Ok((StreamCopy { entries, through, position, ..StreamCopy::default() }, 0))
+        Ok((StreamCopy { entries, through, position, is_cacheable, ..StreamCopy::default() }, 0))
     }
 
     /// Returns the copy with the entries that the member has stored, or an empty one if they do not continue it.
@@ -134,7 +136,7 @@ impl StreamCache {
     pub(crate) fn put(&mut self, tag: &str, mut copy: StreamCopy) {
         // One stream must not evict all others.
         let limit = self.capacity / 2;
-        if copy.position.is_empty()
+        if !copy.is_cacheable
             || copy.entries.iter().map(|entry| ENTRY_OVERHEAD + entry.payload.len()).sum::<usize>() > limit
         {
             return;

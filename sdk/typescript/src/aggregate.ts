@@ -18,10 +18,8 @@ export interface Snapshot<S> {
   state: S;
   /** The index of its last entry; 0 if there is none. */
   version: number;
-  /** The log that the version belongs to. */
-  logId: string;
-  /** The index of the log at which the state was current; undefined if that was not stored. */
-  through?: number | undefined;
+  /** Where the stream was read: an opaque text, by which the log tells whether the state is still valid. */
+  position: string;
 }
 
 /** The options of `EventStream.fold`. */
@@ -73,11 +71,10 @@ export function initialState<S>({ initial }: Aggregate<S>): S {
 
 export function validateSnapshot<S>(value: unknown, name: string): Snapshot<S> {
   if (!validate.isRecord(value)) throw validate.wrongType(name, "a result of fold", value);
-  const { state, version, logId, through = 0 } = value;
+  const { state, version, position } = value;
   return {
     state: state as S,
     version: validate.integer(version, `${name}.version`),
-    logId: validate.string(logId, `${name}.logId`),
-    through: validate.integer(through, `${name}.through`),
+    position: validate.string(position, `${name}.position`),
   };
 }

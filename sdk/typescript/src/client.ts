@@ -15,7 +15,8 @@ import { type ListOptions, listStreams, listTypes, type StreamInfo } from "./lis
 import { type LoadOptions, type Matches, StateReader } from "./load.js";
 import { type ListLocksOptions, Lock, type LockInfo, listLocks } from "./lock.js";
 import { type LocksWatch, watchLocks } from "./lock-watch.js";
-import { type ApplyBatch, type Position, type ProjectOptions, project } from "./projection.js";
+import type { Position } from "./position.js";
+import { Projection, type ProjectOptions, type ReadModel } from "./projection.js";
 import type { Query } from "./query.js";
 import { listQueues, Queue, type QueueInfo } from "./queues/queue.js";
 import { QueueSet } from "./queues/set.js";
@@ -188,7 +189,7 @@ export class Client implements AsyncDisposable {
     return new EventStream(this, this.#batcher, this.#commands, tag);
   }
 
-  /** The streams that have entries, in the byte order of their names. A long list is not one view of the log. */
+  /** The streams that have entries, in the byte order of their names. All pages show the log at one index. */
   streams(options?: ListOptions): Promise<StreamInfo[]> {
     return listStreams(this.#requests, options);
   }
@@ -255,12 +256,12 @@ export class Client implements AsyncDisposable {
   }
 
   /**
-   * Calls `apply` with the matches of `query` in batches. Once it has started, it waits out outages. It rejects with the error of
-   * `apply` or of the subscription. After `OTHER_LOG` or `COMPACTED`, rebuild the projection: empty it, and pass no position,
-   * which also moves the consumer back.
+   * Keeps a read model up to date with the matches of `query`, in batches of whole appends. Once it has started, it waits out
+   * outages. It rejects with the errors of the model, with `OTHER_LOG` after a restore, and with CompactedError if the model cannot
+   * be brought up to date.
    */
-  project(query: Query, apply: ApplyBatch, options?: ProjectOptions): Promise<void> {
-    return project(this, query, apply, options);
+  async project(query: Query, model: ReadModel, options?: ProjectOptions): Promise<void> {
+    await new Projection(this, this.#requests, query, model, options).run();
   }
 
   /**

@@ -19,7 +19,6 @@ const SHORT_STREAM = 64;
 /** The arguments of a command, and its requests. */
 export interface Call<S> {
   aggregate: Aggregate<S>;
-  logId: string;
   deadline: number;
   signal: AbortSignal | undefined;
   /** The application's decision, with all options of its append. */
@@ -27,7 +26,7 @@ export interface Call<S> {
   reader(start: number): StateReader;
   append(change: Change, version: number, position: string | undefined): Promise<Accepted>;
   /** The append that has used the command's key; undefined if it has no key. */
-  firstResult: ((through: number) => Promise<AppendResult | undefined>) | undefined;
+  firstResult: (() => Promise<AppendResult | undefined>) | undefined;
 }
 
 export class Command<S> {
@@ -46,16 +45,16 @@ export class Command<S> {
   async runWithCache(cache: StreamCache, tag: string): Promise<Decision<S>> {
     this.#shouldKeep = cache.admit();
     this.#known = cache.take(tag) ?? this.#known;
-    const { position, version } = this.#known;
+    const { isCacheable, version } = this.#known;
     try {
       // A command with a key must not be decided if the key was used, which only a read can tell.
-      const decision = position && cache.isTrusted && !this.#call.firstResult && (await this.#speculate());
+      const decision = isCacheable && cache.isTrusted && !this.#call.firstResult && (await this.#speculate());
       if (decision) {
         cache.record(true);
         return decision;
       }
       const current = await this.#reload(undefined);
-      if (position) cache.record(version === current.version && Boolean(this.#known.position) && !this.#wasStale);
+      if (isCacheable) cache.record(version === current.version && this.#known.isCacheable && !this.#wasStale);
       return await this.run(current, (previous) => this.#reload(previous));
     } finally {
       if (this.#shouldKeep) cache.put(tag, this.#known);
@@ -66,7 +65,7 @@ export class Command<S> {
   async run(current: Snapshot<S>, reload: (previous: Snapshot<S>) => Promise<Snapshot<S>>): Promise<Decision<S>> {
     const call = this.#call;
     for (let snapshot = current, delay = 0; ; snapshot = await reload(snapshot)) {
-      const first = await call.firstResult?.(snapshot.through ?? 0);
+      const first = await call.firstResult?.();
       if (first) return { snapshot, appended: first };
       const change = call.decide(snapshot.state);
       if (change.entries.length === 0) return { snapshot, appended: undefined };
@@ -78,7 +77,7 @@ export class Command<S> {
       }
       // The position may have been the cause, and a state that was just read needs none.
       this.#shouldKeep = false;
-      this.#known.position = undefined;
+      this.#known.isCacheable = false;
       if (delay > 0) await sleep(delay * (1 + Math.random() / 2), [call.signal]);
       delay = Math.min(Math.max(delay * 2, MIN_CONFLICT_DELAY), MAX_CONFLICT_DELAY);
     }
@@ -115,8 +114,8 @@ export class Command<S> {
     const kept = this.#known.entries.length;
     if (kept > SHORT_STREAM && (await this.#extend(this.#known))) return this.#fold(previous, previous ? kept : 0);
     this.#known = new StreamCopy();
-    const { entries, through, position } = await this.#call.reader(1).load();
-    this.#known = new StreamCopy(entries, through, position);
+    const { entries, through, position, isCacheable } = await this.#call.reader(1).load();
+    this.#known = new StreamCopy(entries, through, position, isCacheable);
     return this.#fold(undefined, 0);
   }
 
@@ -125,9 +124,10 @@ export class Command<S> {
     try {
       const later = await this.#call.reader(copy.through + 1).readPages(copy.position);
       if (typeof later !== "object" || later.through < copy.through) return false;
-      // A copy without a position was read during this call, so only a reset invalidates it.
-      if (copy.position && !later.position) return false;
+      // A copy that is not cacheable was read during this call, so only a reset invalidates it.
+      if (copy.isCacheable && !later.isCacheable) return false;
       copy.extend(later.entries, later.through);
+      copy.position = later.position;
       return true;
     } catch (error) {
       if (hasReason(error, "COMPACTED") || hasReason(error, "BEYOND_TAIL")) return false;
@@ -137,12 +137,12 @@ export class Command<S> {
 
   /** Applies the known entries after the first `skipped`. */
   #fold(previous: Snapshot<S> | undefined, skipped: number): Snapshot<S> {
-    const { aggregate, logId } = this.#call;
-    const { entries, version, through, position } = this.#known;
+    const { aggregate } = this.#call;
+    const { entries, version, position, isCacheable } = this.#known;
     let state = previous ? previous.state : initialState(aggregate);
     for (const entry of entries.slice(skipped))
-      state = aggregate.evolve(state, this.#shouldKeep && position ? cloneEntry(entry) : entry);
-    return { state, version, logId, through };
+      state = aggregate.evolve(state, this.#shouldKeep && isCacheable ? cloneEntry(entry) : entry);
+    return { state, version, position };
   }
 
   /** Appends, and updates the copy. That is lost if the outcome is unknown, also after a cancellation. */
@@ -155,7 +155,7 @@ export class Command<S> {
       const { appended, stored = [] } = await this.#call.append(
         change,
         snapshot.version,
-        this.#shouldKeep ? known.position : undefined,
+        this.#shouldKeep && known.isCacheable ? known.position : undefined,
       );
       if (!appended.duplicate && stored.length > 0 && !stored.some((entry) => entry.tombstone)) {
         known.extend(stored.map(decodeEntry), appended.lastIndex);

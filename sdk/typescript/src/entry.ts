@@ -52,7 +52,7 @@ export class Entry {
   readonly redacted: boolean = false;
   /** Whether the log has appended it for itself. Only raw reads, and queries for its type, return it. */
   readonly system: boolean = false;
-  /** Whether it reports that an erasure has redacted earlier entries of the stream in `tags`: see the option `notices`. */
+  /** Whether it reports that an erasure has redacted earlier entries of the stream in `tags`. Only raw reads return it. */
   readonly redactionMarker: boolean = false;
   /** When it was proposed, by the wall clock of the leader, and never before the previous entry. */
   readonly time: Date | undefined;

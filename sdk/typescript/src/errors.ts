@@ -164,6 +164,11 @@ export function outOfDateError(message: string): CompactedError {
   return new CompactedError({ reason: "COMPACTED", message });
 }
 
+/** Whether a copy is out of date, and the log has all that is needed to build it again. */
+export function canReload(error: unknown): boolean {
+  return error instanceof CompactedError && error.metadata["can_reload"] === "true";
+}
+
 export function transportError(message: string): SynodError {
   return localError("TRANSPORT", message, Code.UNAVAILABLE);
 }

@@ -17,8 +17,8 @@ import type { Batcher } from "./batcher.js";
 import { Command } from "./command.js";
 import { REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import { type Entry, type NewEntry, validateEntry } from "./entry.js";
-import { outOfDateError } from "./errors.js";
-import { type LoadOptions, type Matches, StateReader } from "./load.js";
+import { hasReason, outOfDateError } from "./errors.js";
+import { type Loaded, type LoadOptions, StateReader } from "./load.js";
 import { type Query, type QueryItem, rejectWildcard } from "./query.js";
 import type { ReadOptions } from "./read.js";
 import type { StreamCache } from "./stream-cache.js";
@@ -55,7 +55,6 @@ export interface History {
 /** The methods of the client that a stream uses. */
 interface Log {
   readonly timeout: number;
-  logId(options: RequestOptions): Promise<string>;
   append(entry: NewEntry, options: AppendOptions): Promise<AppendResult>;
   appendMany(entries: readonly NewEntry[], options: AppendOptions): Promise<AppendResult>;
   read(from: number | undefined, options: ReadOptions): AsyncGenerator<Entry, void, undefined>;
@@ -112,19 +111,17 @@ export class EventStream {
     const initial = initialState(aggregate);
     const { snapshot, ...request } = validate.options(options, { ...REQUEST_OPTIONS, snapshot: validateSnapshot<S> });
     const evolve = (state: S, entry: Entry): S => aggregate.evolve(state, entry);
-    const logId = await this.#log.logId(request);
-    const advance = (state: S, version: number, { entries, through }: Matches): Snapshot<S> => ({
+    const advance = (state: S, version: number, { entries, position }: Loaded): Snapshot<S> => ({
       state: entries.reduce(evolve, state),
       version: entries.at(-1)?.index ?? version,
-      logId,
-      through,
+      position,
     });
-    if (snapshot?.logId === logId && snapshot.version > 0) {
-      const reader = new StateReader(this.#batcher, this.query, {
-        ...request,
-        start: Math.max(snapshot.through ?? 0, snapshot.version) + 1,
+    if (snapshot?.position && snapshot.version > 0) {
+      const reader = new StateReader(this.#batcher, this.query, { ...request, start: snapshot.version + 1 });
+      const loaded = await reader.readPages(snapshot.position).catch((error: unknown) => {
+        if (hasReason(error, "OTHER_LOG")) return "changed";
+        throw error;
       });
-      const loaded = await reader.readPages();
       if (typeof loaded === "object") {
         reader.checkStart(loaded.through);
         return advance(snapshot.state, snapshot.version, loaded);
@@ -169,7 +166,6 @@ export class EventStream {
         aggregate,
         deadline,
         signal,
-        logId: await this.#log.logId(request),
         decide: (state) => ({ ...append, ...validateChange(decide(state), append) }),
         reader: (start) => new StateReader(this.#batcher, this.query, { ...request, start }),
         append: ({ entries, ...rest }, expected, position) =>
@@ -178,7 +174,7 @@ export class EventStream {
             this.#appendOptions({ ...rest, expected }),
             position,
           ),
-        firstResult: key && ((through) => this.#firstResult({ key, mintedAt }, through, request)),
+        firstResult: key && (() => this.#firstResult({ key, mintedAt }, request)),
       });
       if (!snapshot) return command.runWithCache(cache, this.tag);
       const reload = (previous: Snapshot<S>) => this.fold(aggregate, { ...request, snapshot: previous });
@@ -187,12 +183,12 @@ export class EventStream {
   }
 
   /**
-   * The append that has used a command's key. The lookup includes the index `through` of the load, so the command is never decided
+   * The append that has used a command's key. The lookup includes all that the client has read, so the command is never decided
    * on a state that has its own entries.
    */
-  async #firstResult(key: wire.IdempotencyKey, through: number, options: RequestOptions): Promise<AppendResult | undefined> {
+  async #firstResult(key: wire.IdempotencyKey, options: RequestOptions): Promise<AppendResult | undefined> {
     const { channel } = this.#batcher;
-    const request = { key, stream: this.tag, consistency: { sequential: { atLeast: through } } };
+    const request = { key, stream: this.tag, consistency: channel.context.encodeConsistency("sequential") };
     const { appended } = await channel.request("Log/LookupKey", request, options);
     if (!appended) return undefined;
     channel.context.observeIndex(toNumber(appended.lastIndex));

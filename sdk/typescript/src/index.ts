@@ -34,7 +34,8 @@ export type { ListOptions, StreamInfo } from "./listing.js";
 export type { LoadOptions, Matches } from "./load.js";
 export type { AcquireOptions, HeldLock, ListLocksOptions, Lock, LockInfo, LockWatch } from "./lock.js";
 export type { LocksWatch, LockUpdate } from "./lock-watch.js";
-export type { ApplyBatch, Position, ProjectOptions } from "./projection.js";
+export type { Position } from "./position.js";
+export type { Batch, ProjectOptions, ReadModel } from "./projection.js";
 export { type Condition, lastIndexIs, type Query, type QueryItem, versionIs } from "./query.js";
 export { type Cancellation, type Job, type JobInfo, type JobOutcome, type JobState, Snooze } from "./queues/job.js";
 export type {

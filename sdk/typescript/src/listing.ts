@@ -1,6 +1,7 @@
 /** Listing streams and types. */
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions } from "./context.js";
+import { CompactedError } from "./errors.js";
 import * as validate from "./validate.js";
 import { toDate, toNumber } from "./wire/codec.js";
 
@@ -29,10 +30,29 @@ export interface StreamInfo {
 
 const LIST_OPTIONS = { ...CONSISTENCY_OPTIONS, category: validate.string, after: validate.string, limit: validate.integer };
 
+/** Begins again once if the log has removed a part of the state that the first page showed. */
+export function listAtOneIndex<T>(list: () => Promise<T[]>): Promise<T[]> {
+  return list().catch((error: unknown) => {
+    if (error instanceof CompactedError) return list();
+    throw error;
+  });
+}
+
 export async function listStreams(channel: Channel, given: unknown): Promise<StreamInfo[]> {
-  const { category, after = "", limit = Infinity, consistency, ...rest } = validate.options(given, LIST_OPTIONS);
+  const options = validate.options(given, LIST_OPTIONS);
+  return await listAtOneIndex(() => streamPages(channel, options));
+}
+
+async function streamPages(channel: Channel, options: ListOptions): Promise<StreamInfo[]> {
+  const { category, after = "", limit = Infinity, consistency, ...rest } = options;
   if (category === "") throw new RangeError("category must not be empty: omit it to list all streams");
-  const request = { category: category ?? "", after, limit, consistency: channel.context.encodeConsistency(consistency) };
+  const request = {
+    category: category ?? "",
+    after,
+    limit,
+    position: "",
+    consistency: channel.context.encodeConsistency(consistency),
+  };
   const streams: StreamInfo[] = [];
   while (streams.length < limit) {
     request.limit = Math.min(limit - streams.length, PAGE_NAMES);
@@ -43,6 +63,7 @@ export async function listStreams(channel: Channel, given: unknown): Promise<Str
     }
     if (!page.next) break;
     request.after = page.next;
+    request.position = page.position ?? "";
   }
   return streams;
 }

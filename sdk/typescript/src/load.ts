@@ -9,8 +9,8 @@ import * as validate from "./validate.js";
 import { readMode, toNumber } from "./wire/codec.js";
 import type * as wire from "./wire/messages.js";
 
-/** How often a read begins before it gives up on streams that keep changing. */
-const MAX_ATTEMPTS = 8;
+/** A read begins again once, if the log has removed a part of the state that its first page showed. */
+const MAX_ATTEMPTS = 2;
 
 /** The options of `Client.load`. The timeout applies to each page. */
 export interface LoadOptions extends ConsistencyOptions {
@@ -29,11 +29,12 @@ export interface Matches {
   through: number;
 }
 
-interface Loaded extends Matches {
+export interface Loaded extends Matches {
   /** The lowest index from which the query can be read. */
   firstIndex: number;
-  /** The position of the last page, if the entries may be cached. */
-  position: string | undefined;
+  /** The position of the last page. */
+  position: string;
+  isCacheable: boolean;
 }
 
 /** Why the earlier pages, or the caller's copy, are out of date. */
@@ -92,7 +93,8 @@ export class StateReader {
           entries,
           through: toNumber(page.through),
           firstIndex: toNumber(page.firstIndex),
-          position: page.cacheable ? (page.position ?? undefined) : undefined,
+          position: page.position ?? "",
+          isCacheable: page.cacheable ?? false,
         };
       }
       request = nextPage(request, page);

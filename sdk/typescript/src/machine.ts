@@ -25,7 +25,7 @@ import {
   SynodError,
   warn,
 } from "./errors.js";
-import { type Position, validatePosition } from "./projection.js";
+import { type Position, validatePosition } from "./position.js";
 import { matches, type OwnedQuery, type Query, validateQuery } from "./query.js";
 import { ATTEMPT_TIMEOUT, retry } from "./retry.js";
 import {
@@ -358,7 +358,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
 
   #subscribe(options: RequestOptions): Promise<Subscription> {
     // Every replica must apply the same entries, whenever it reads them.
-    return this.#log.subscribe(this.#applied + 1, { ...options, query: this.#query, raw: true, notices: !!this.#query });
+    return this.#log.subscribe(this.#applied + 1, { ...options, query: this.#query, raw: true });
   }
 
   #ensureCheckpoint(options: RequestOptions): Promise<boolean> {

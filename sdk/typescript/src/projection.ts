@@ -1,165 +1,270 @@
-/** Projections: batches of entries, each with the position to store. */
+/** Projections: one writer copies whole appends into a read model (docs: decisions/0325). */
+import type { Channel } from "./connect.js";
 import type { Consumers } from "./consumers.js";
 import type { RequestOptions } from "./context.js";
-import type { Entry } from "./entry.js";
-import { CompactedError, hasReason, isReconnectable, messageOf, outOfDateError, warn } from "./errors.js";
-import { type Query, validateQuery } from "./query.js";
-import { retry } from "./retry.js";
-import { type SubscribeOptions, type Subscription, validateUntil } from "./subscription.js";
+import { decodeEntry, type Entry } from "./entry.js";
+import {
+  CompactedError,
+  canReload,
+  hasReason,
+  isReconnectable,
+  messageOf,
+  outOfDateError,
+  transportError,
+  warn,
+} from "./errors.js";
+import { FeedBuffer } from "./feed.js";
+import type { Lock } from "./lock.js";
+import { encodeQuery, type Query, validateQuery } from "./query.js";
+import { type SubscribeOptions, validateUntil } from "./subscription.js";
 import * as validate from "./validate.js";
-import { now, sleep } from "./wait.js";
+import { now, type Signals, sleep, throwIfAborted } from "./wait.js";
+import { readMode, toNumber } from "./wire/codec.js";
+import type * as wire from "./wire/messages.js";
 
+/** A batch with so many entries takes no further message. */
 const BATCH_ENTRIES = 500;
-/** Milliseconds for which a batch waits for more entries after its first. */
+/** Milliseconds for which a batch waits for more messages after its first. */
 const LINGER = 10;
-/** Milliseconds after which a projection without matches checks whether its position has moved. */
-const IDLE_INTERVAL = 1_000;
-/** Milliseconds before a projection is rebuilt. */
-const REBUILD_DELAY = 200;
+/** Milliseconds between two attempts. */
+const RETRY_DELAY = 500;
+/** Milliseconds for releasing the lock, which otherwise expires. */
+const RELEASE_TIMEOUT = 5_000;
 
-/** How far a projection has come. Store it in the same transaction as the projection's data. */
-export interface Position {
-  /** The log that the index belongs to. */
-  logId: string;
-  /** Every match up to this index is in the projection. */
-  index: number;
+/** What a read model stores in one transaction. */
+export interface Batch {
+  /** The matches and tombstones of whole appends. There are none if only the position has moved. */
+  entries: Entry[];
+  /** The position that the read model must have; empty at the beginning. */
+  previous: string;
+  /** The position to store in its place. */
+  position: string;
+  /** The read model then has every match up to this index. */
+  through: number;
 }
 
-/** Stores at most 500 entries and the position after them; it may be async. There are none if only the position has moved. */
-export type ApplyBatch = (entries: Entry[], position: Position) => unknown;
+/** The data that `Client.project` keeps up to date. Each method may be async. */
+export interface ReadModel {
+  /** The stored position; empty if there is none. */
+  position(): string | Promise<string>;
+  /** In one transaction: if the stored position is `batch.previous`, stores the entries and `batch.position`. Returns whether it was. */
+  apply(batch: Batch): boolean | Promise<boolean>;
+  /**
+   * Removes what the model has copied from entries that an erasure has redacted since. It may get an entry twice, or one that the
+   * model never had. Without it, the projection stops at a redaction.
+   */
+  redact?(entries: Entry[]): unknown;
+  /**
+   * Deletes the data and the position in one transaction if the position is `previous`, and returns whether it was. It is called
+   * only if the model has missed a removal, and the log can rebuild it.
+   */
+  reset?(previous: string): boolean | Promise<boolean>;
+}
 
 /** The options of `Client.project`. */
 export interface ProjectOptions extends Pick<SubscribeOptions, "retainedOnly" | "until"> {
-  /** The stored position; by default it begins with the first entry. */
-  position?: Position | undefined;
-  /** A consumer to register and advance, so that the log keeps entries and tombstones until the projection has them. */
-  consumer?: string | undefined;
   /**
-   * Deletes the data and the position of a projection that is out of date, which is then rebuilt; it may be async. That is one that
-   * has missed a removal, or gets a redaction marker. Without `reset`, it fails with CompactedError.
+   * A consumer to register and advance, so that the log keeps entries until the model has them. The projection first waits for the
+   * lock of this name, so any number of processes can run it, and one writes. A remote client needs `consume` and `lock`.
    */
-  reset?: (() => unknown) | undefined;
-  /** Set it if `apply` handles the entries with `redactionMarker` itself. */
-  redactionMarkers?: boolean | undefined;
+  consumer?: string | undefined;
   /** Stops the projection, which then rejects with the signal's reason. */
   signal?: AbortSignal | undefined;
 }
 
-/** The parts of the client that a projection uses. */
-interface Log {
-  readonly consumers: Consumers;
-  logId(options: RequestOptions): Promise<string>;
-  checkPosition(position: Position, options: RequestOptions): Promise<void>;
-  subscribe(start: number, options: SubscribeOptions): Promise<Subscription>;
-}
-
-export function validatePosition(value: unknown, name: string): Position {
-  if (!validate.isRecord(value)) throw validate.wrongType(name, "{ logId, index }", value);
-  return { logId: validate.string(value["logId"], `${name}.logId`), index: validate.integer(value["index"], `${name}.index`) };
-}
-
-function validateReset(value: unknown, name: string): () => unknown {
-  if (typeof value !== "function") throw validate.wrongType(name, "a function", value);
-  return () => value();
-}
-
 const PROJECT_OPTIONS = {
-  reset: validateReset,
-  redactionMarkers: validate.boolean,
-  position: validatePosition,
   consumer: validate.string,
   retainedOnly: validate.boolean,
   until: validateUntil,
   signal: validate.abortSignal,
 };
 
-export async function project(log: Log, given: Query, apply: ApplyBatch, options: unknown): Promise<void> {
-  const query = validateQuery(given, "query");
-  if (typeof apply !== "function") throw validate.wrongType("apply", "a function", apply);
-  const checked = validate.options(options, PROJECT_OPTIONS);
-  const { position, signal } = checked;
-  const logId = await log.logId({ signal });
-  if (position) await log.checkPosition(position, { signal });
-  // The application's functions run outside the generator, so that their errors never cause a rebuild.
-  for await (const step of steps(log, query, checked)) {
-    await (step === "reset" ? checked.reset?.() : apply(step.entries, { logId, index: step.index }));
+/** The parts of the client that a projection uses. */
+interface Log {
+  readonly consumers: Consumers;
+  logId(options: RequestOptions): Promise<string>;
+  lock(name: string): Lock;
+}
+
+/** A message of the subscription. It ends where an append ends, so messages are merged but never split. */
+type Message = Omit<Batch, "previous"> & { redacted: Entry[] };
+
+/** Wraps an error of the application, which causes neither a retry nor a reset. */
+class ModelError extends Error {}
+
+async function callModel<T>(call: () => T | Promise<T>): Promise<T> {
+  try {
+    return await call();
+  } catch (cause) {
+    throw new ModelError("the read model has failed", { cause });
   }
 }
 
-/** What the application must do next. */
-type Step = "reset" | { entries: Entry[]; index: number };
+/** One call of `project`. Whatever interrupts it, it takes the lock again and continues at the stored position. */
+export class Projection {
+  readonly #log: Log;
+  readonly #channel: Channel;
+  readonly #query: wire.Query;
+  readonly #model: ReadModel;
+  readonly #options: ProjectOptions;
+  /** The position of the read model. */
+  #position = "";
+  /** The index of its consumer. */
+  #recorded = 0;
 
-async function* steps(log: Log, query: Query, options: ProjectOptions): AsyncGenerator<Step> {
-  const { position, reset, retainedOnly, until, signal } = options;
-  const subscribe = (index: number) => log.subscribe(index + 1, { query, retainedOnly, until, signal, notices: true });
-  let index = position?.index ?? 0;
-  let subscription: Subscription | undefined;
-  for (;;) {
+  /** @internal */
+  constructor(log: Log, channel: Channel, query: Query, model: ReadModel, options: unknown) {
+    this.#query = encodeQuery(validateQuery(query, "query"));
+    if (typeof model?.position !== "function" || typeof model.apply !== "function") {
+      throw validate.wrongType("model", "an object with the methods position and apply", model);
+    }
+    this.#log = log;
+    this.#channel = channel;
+    this.#model = model;
+    this.#options = validate.options(options, PROJECT_OPTIONS);
+  }
+
+  async run(): Promise<void> {
+    const { signal } = this.#options;
+    // A wrong address fails here. Later outages are waited out.
+    await this.#log.logId({ signal });
+    for (;;) {
+      try {
+        if (await this.#attempt()) return;
+      } catch (error) {
+        if (error instanceof ModelError) throw error.cause;
+        if (!isReconnectable(error) && !hasReason(error, "LEASE_LOST")) throw error;
+        warn(`the projection waits for the log: ${messageOf(error)}`);
+      }
+      await sleep(RETRY_DELAY, [signal, this.#channel.context.closed]);
+    }
+  }
+
+  /** Holds the lock once. Resolves to whether the projection has ended. */
+  async #attempt(): Promise<boolean> {
+    const { consumer, signal } = this.#options;
+    const lock = consumer === undefined ? undefined : await this.#log.lock(consumer).acquire({ signal });
     try {
-      // The subscription comes before the reset: data that the log cannot rebuild must not be deleted.
-      if (subscription) yield "reset";
-      subscription ??= await subscribe(index);
-      return yield* batches(log, subscription, index, options);
+      return await this.#follow([signal, this.#channel.context.closed, lock?.signal]);
     } catch (error) {
-      if (!reset || !hasReason(error, "COMPACTED")) throw error;
-      warn(`the projection is out of date: ${messageOf(error)}`);
+      if (!this.#model.reset || !canReload(error)) throw error;
+      warn(`the read model is out of date, and is rebuilt: ${messageOf(error)}`);
+      // From now on the log keeps what the rebuild needs.
+      await this.#register(true);
+      validate.boolean(await callModel(() => this.#model.reset?.(this.#position)), "the result of reset");
+      return false;
     } finally {
-      await subscription?.close();
+      await lock?.release({ timeout: RELEASE_TIMEOUT }).catch(() => undefined);
     }
-    await sleep(REBUILD_DELAY, [signal]);
-    index = 0;
-    subscription = await retry({ deadline: Infinity, signals: [signal], shouldRetry: isReconnectable }, () => subscribe(0));
   }
-}
 
-async function* batches(log: Log, subscription: Subscription, start: number, options: ProjectOptions): AsyncGenerator<Step> {
-  const { consumer, redactionMarkers, signal } = options;
-  let index = start;
-  let recorded = consumer === undefined ? 0 : await register(log.consumers, consumer, index === 0, { signal });
-  for (;;) {
-    const { entries, hasEnded } = await nextBatch(subscription);
-    signal?.throwIfAborted();
-    if (!redactionMarkers && entries.some((entry) => entry.redactionMarker)) {
-      throw outOfDateError(
-        "an erasure has redacted entries that the projection may have: rebuild it, or handle redaction markers",
-      );
-    }
-    if (subscription.through > index) {
-      index = subscription.through;
-      yield { entries, index };
-    }
+  async #follow(signals: Signals): Promise<boolean> {
+    // Only now: the previous holder of the lock has moved the position.
+    this.#position = validate.string(await callModel(() => this.#model.position()), "the result of position");
+    await this.#register(this.#position === "");
+    throwIfAborted(signals);
+    const buffer = new FeedBuffer<Message>(signals);
+    this.#receive(buffer).catch((error: unknown) => buffer.fail(error));
     try {
-      if (consumer !== undefined && recorded < index) recorded = await log.consumers.advance(consumer, index, { signal });
+      for await (const message of merge(buffer)) {
+        throwIfAborted(signals);
+        if (!(await this.#store(message))) {
+          warn("another writer has moved the position of the read model");
+          return false;
+        }
+        await this.#advance(message.through);
+      }
+      return true;
+    } finally {
+      buffer.close();
+    }
+  }
+
+  async #receive(buffer: FeedBuffer<Message>): Promise<void> {
+    const { consumer = null, retainedOnly = false, until = null } = this.#options;
+    // Only the member knows whether the redactions of an erasure are still to come.
+    const end = until === "tail" ? { tail: {} } : { until };
+    const request = { from: 1, position: this.#position, query: this.#query, mode: readMode("CHANGES"), consumer, retainedOnly };
+    const stream = this.#channel.serverStream("Log/Subscribe", { ...request, ...end });
+    try {
+      for (let message = await stream.next([buffer.signal]); message; message = await stream.next([buffer.signal])) {
+        const entries = (message.entries ?? []).map(decodeEntry);
+        const redacted = (message.redacted ?? []).map(decodeEntry);
+        buffer.push([{ entries, redacted, position: message.position ?? "", through: toNumber(message.through) }]);
+        await buffer.writable();
+      }
+    } finally {
+      stream.cancel();
+    }
+    if (until === null) throw transportError("the member ended the stream");
+    buffer.end();
+  }
+
+  /** Resolves to false if another writer came first. */
+  async #store({ redacted, ...message }: Message): Promise<boolean> {
+    this.#channel.context.observeIndex(message.through);
+    if (redacted.length > 0) {
+      if (!this.#model.redact) {
+        throw outOfDateError("an erasure has redacted entries that the read model may have: add the method redact to it");
+      }
+      await callModel(() => this.#model.redact?.(redacted));
+    }
+    if (message.position === this.#position) return true;
+    const batch = { ...message, previous: this.#position };
+    this.#position = batch.position;
+    return validate.boolean(await callModel(() => this.#model.apply(batch)), "the result of apply");
+  }
+
+  async #register(fromStart: boolean): Promise<void> {
+    const { consumer, signal } = this.#options;
+    if (consumer === undefined) return;
+    const { index, created } = await this.#log.consumers.register(consumer, { signal });
+    this.#recorded = index;
+    if (fromStart && !created) await this.#seek(consumer, 0);
+  }
+
+  async #advance(index: number): Promise<void> {
+    const { consumer, signal } = this.#options;
+    if (consumer === undefined || index <= this.#recorded) return;
+    try {
+      this.#recorded = await this.#log.consumers.advance(consumer, index, { signal });
     } catch (error) {
-      if (!isReconnectable(error)) throw error;
-      warn(`the consumer will be advanced later: ${messageOf(error)}`);
+      if (!(error instanceof CompactedError)) throw error;
+      // A removal has passed the consumer. The subscription would have failed if that concerned its query.
+      await this.#seek(consumer, index);
     }
-    if (hasEnded) return;
+  }
+
+  /** Moves the consumer to an index, or as close to it as the log allows. */
+  async #seek(consumer: string, index: number): Promise<void> {
+    try {
+      this.#recorded = await this.#log.consumers.seek(consumer, index, { signal: this.#options.signal });
+    } catch (error) {
+      if (!(error instanceof CompactedError) || error.firstIndex <= index + 1) throw error;
+      await this.#seek(consumer, error.firstIndex - 1);
+    }
   }
 }
 
-/** The consumer's index. A rebuild moves it back to the log's start, so that what it had missed no longer counts. */
-async function register(consumers: Consumers, name: string, isRebuild: boolean, options: RequestOptions): Promise<number> {
-  const { index, created } = await consumers.register(name, options);
-  if (created || !isRebuild) return index;
-  try {
-    return await consumers.seek(name, 0, options);
-  } catch (error) {
-    if (!(error instanceof CompactedError)) throw error;
-    return await consumers.seek(name, error.firstIndex - 1, options);
-  }
-}
-
-async function nextBatch(subscription: Subscription): Promise<{ entries: Entry[]; hasEnded: boolean }> {
-  const entries: Entry[] = [];
-  try {
-    for (let deadline = now() + IDLE_INTERVAL; entries.length < BATCH_ENTRIES; ) {
-      const { done, value } = await subscription.next({ timeout: Math.max(0, deadline - now()) });
-      if (done) return { entries, hasEnded: true };
-      if (entries.push(value) === 1) deadline = now() + LINGER;
+/** Yields the messages that have arrived, as one. */
+async function* merge(buffer: FeedBuffer<Message>): AsyncGenerator<Message> {
+  let pending: Message | undefined;
+  for (;;) {
+    const merged: Message | undefined = pending ?? (await buffer.next({})).value;
+    if (!merged) return;
+    pending = undefined;
+    for (const deadline = now() + LINGER; merged.entries.length < BATCH_ENTRIES; ) {
+      // The buffer repeats any error but the timeout at the next call.
+      const message = (await buffer.next({ timeout: Math.max(0, deadline - now()) }).catch(() => undefined))?.value;
+      // A message may redact entries of this batch, which must be stored first.
+      if (!message || message.redacted.length > 0) {
+        pending = message;
+        break;
+      }
+      merged.entries.push(...message.entries);
+      merged.position = message.position;
+      merged.through = message.through;
     }
-  } catch (error) {
-    if (!hasReason(error, "DEADLINE")) throw error;
+    yield merged;
   }
-  return { entries, hasEnded: false };
 }

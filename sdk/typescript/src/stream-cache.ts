@@ -18,17 +18,20 @@ const SAMPLE_INTERVAL = 8;
 /** All entries of a stream, as they were at the index `through`. It has one owner: the cache, or a call. */
 export class StreamCopy {
   readonly entries: Entry[];
-  /** The position of its read, if that was cacheable. Without one, the copy must not outlive the call. */
-  position: string | undefined;
+  /** The position of its last read. */
+  position: string;
+  /** Whether the copy may outlive the call. */
+  isCacheable: boolean;
   through: number;
   /** The size of the first `#detached` entries. */
   size = ENTRY_OVERHEAD;
   #detached = 0;
 
-  constructor(entries: Entry[] = [], through = 0, position?: string) {
+  constructor(entries: Entry[] = [], through = 0, position = "", isCacheable = false) {
     this.entries = entries;
     this.through = through;
     this.position = position;
+    this.isCacheable = isCacheable;
   }
 
   get version(): number {
@@ -97,7 +100,7 @@ export class StreamCache {
   }
 
   put(tag: string, copy: StreamCopy): void {
-    if (!copy.position) return;
+    if (!copy.isCacheable) return;
     // One stream must not evict all others.
     const limit = this.#capacity / 2;
     copy.detach(limit);

@@ -28,8 +28,6 @@ type WireStart = Exclude<Start, { last: number }>;
 export interface SubscribeOptions extends ModeOptions {
   /** Deliver only the entries that match. */
   query?: Query | undefined;
-  /** Also deliver the redaction markers of the query's streams, and for an item of only types the tombstones of all streams. */
-  notices?: boolean | undefined;
   /** Treat a member that is cut off from the leader as disconnected, and not as a quiet log: see `stale` and `giveUpAfter`. */
   requireLeader?: boolean | undefined;
   /** The index of the last entry, or `tail`: the last one that was acknowledged before the call. By default there is no end. */
@@ -64,7 +62,6 @@ const SUBSCRIBE_OPTIONS = {
   ...MODE_OPTIONS,
   query: validateQuery,
   until: validateUntil,
-  notices: validate.boolean,
   requireLeader: validate.boolean,
   giveUpAfter: validate.duration,
 };
@@ -139,8 +136,8 @@ class Receiver {
   /** The time of the start, once the position is an index. Earlier entries are dropped. */
   #notBefore: Date | undefined;
   #until = Infinity;
-  /** With notices the member finds the tail, because only it knows whether markers are still to be appended. */
-  readonly #endsAtMembersTail: boolean;
+  /** The consumer of the start. It identifies the reader after a reconnection too. */
+  readonly #consumer: string | null;
   /** The member's last `position`, which tells it what removals had preceded the subscription. */
   #continuation: string;
   #isComplete = false;
@@ -151,7 +148,7 @@ class Receiver {
     this.#position = start;
     this.#options = options;
     this.#continuation = continuation;
-    this.#endsAtMembersTail = options.until === "tail" && options.notices === true;
+    this.#consumer = typeof start === "object" && "consumer" in start ? start.consumer : null;
     this.buffer = new FeedBuffer([options.signal, channel.context.closed]);
   }
 
@@ -168,7 +165,7 @@ class Receiver {
     try {
       if (until !== "tail") {
         this.#until = until;
-      } else if (!this.#endsAtMembersTail) {
+      } else {
         this.#until = toNumber((await this.#channel.request("Log/Tail", {}, { timeout, signal })).lastIndex);
       }
       await retry({ deadline, signals: [signal] }, (timeout) => this.#receive(timeout));
@@ -216,7 +213,6 @@ class Receiver {
       const message = await this.#stream.next([this.buffer.signal], timeout);
       if (message) this.#accept(message);
       this.#isComplete = typeof this.#position === "number" ? this.#position > this.#until : !message && this.#until < Infinity;
-      this.#isComplete ||= !message && this.#endsAtMembersTail;
       if (!message && !this.#isComplete) throw transportError("the member ended the stream");
     } catch (error) {
       this.#closeStream();
@@ -227,12 +223,12 @@ class Receiver {
   }
 
   #openStream(): ResponseStream<SubscribeResponse> {
-    const { query, retainedOnly = false, raw = false, notices = false, requireLeader = false } = this.#options;
+    const { query, retainedOnly = false, raw = false, requireLeader = false } = this.#options;
     return this.#channel.serverStream("Log/Subscribe", {
       ...this.#request(),
       position: this.#continuation,
-      tail: this.#endsAtMembersTail ? {} : null,
-      mode: readMode(raw ? "RAW" : notices ? "CHANGES" : "EVENTS"),
+      consumer: this.#consumer,
+      mode: readMode(raw ? "RAW" : "EVENTS"),
       requireLeader,
       retainedOnly,
       query: query ? encodeQuery(query) : null,
@@ -245,7 +241,7 @@ class Receiver {
     if (typeof start === "number") return { from: start, ...end };
     if (start === "first") return { firstRetained: {}, ...end };
     if (start === "now") return { now: {}, ...end };
-    return "consumer" in start ? { consumer: start.consumer, ...end } : { time: fromDate(start.time), ...end };
+    return "consumer" in start ? end : { time: fromDate(start.time), ...end };
   }
 
   #accept(message: SubscribeResponse): void {

@@ -5,6 +5,7 @@ import type { NewEntry } from "./entry.js";
 import { CompactedError } from "./errors.js";
 import type { DeleteOptions, EventStream, StreamAppendOptions } from "./event-stream.js";
 import type { Feed, FeedBuffer } from "./feed.js";
+import { listAtOneIndex } from "./listing.js";
 import * as validate from "./validate.js";
 import { follow, startFeed } from "./watch.js";
 import { field, toDate, toNumber } from "./wire/codec.js";
@@ -73,7 +74,7 @@ function validateKey(key: string): string {
 
 /**
  * A key-value view of a category: the row K of the table T is the last entry of the stream "T:K". Give the category a retention
- * rule with `keepLast: 1`, so that old values are removed and current ones never expire.
+ * rule with `keepLast: 1`, so that old values are removed.
  */
 export class Table {
   /** It has at most 254 bytes together with a key. */
@@ -113,11 +114,16 @@ export class Table {
     await this.#stream(key).delete(options);
   }
 
-  /** Rows in the byte order of their keys. A long list is not one view of the log. */
+  /** Rows in the byte order of their keys. All its pages show the table at one index. */
   async list(options?: ListRowsOptions): Promise<Row[]> {
+    const checked = validate.options(options, LIST_OPTIONS);
+    return await listAtOneIndex(() => this.#listPages(checked));
+  }
+
+  async #listPages(options: ListRowsOptions): Promise<Row[]> {
     const { context } = this.#channel;
-    const { prefix = "", after = "", limit = Infinity, consistency, ...rest } = validate.options(options, LIST_OPTIONS);
-    const request = { table: this.name, prefix, after, limit, consistency: context.encodeConsistency(consistency) };
+    const { prefix = "", after = "", limit = Infinity, consistency, ...rest } = options;
+    const request = { table: this.name, prefix, after, limit, position: "", consistency: context.encodeConsistency(consistency) };
     const rows: Row[] = [];
     while (rows.length < limit) {
       request.limit = Math.min(limit - rows.length, PAGE_ROWS);
@@ -126,6 +132,7 @@ export class Table {
       rows.push(...(page.rows ?? []).map(decodeRow));
       if (!page.next) break;
       request.after = page.next;
+      request.position = page.position ?? "";
     }
     return rows;
   }
@@ -166,7 +173,7 @@ export class Table {
         await buffer.writable();
       }
     } catch (error) {
-      // Before any message, it means that the table has no retention rule.
+      // Before any message, it means that the log has lost rows, which another attempt cannot change.
       if (!(error instanceof CompactedError && isAccepted)) throw error;
     }
   }

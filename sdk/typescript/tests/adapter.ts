@@ -22,6 +22,7 @@ import {
   PermanentError,
   type QueueInfo,
   type QueueSet,
+  type ReadModel,
   type Row,
   type ScheduleInfo,
   Snooze,
@@ -282,6 +283,24 @@ const handlers: Record<string, Handler> = {
     return { first_index: firstIndex, count: lastIndex - firstIndex + 1, duplicate };
   },
   /** The call gets only the key, and the decision returns the other options. */
+  async project({ query, name, position = "", rival, redact }, log, { signal }: Unchecked) {
+    const result = { position, entries: [] as object[], redacted: [] as object[], sizes: [] as number[] };
+    const rivals = [rival];
+    const model: ReadModel = {
+      position: () => result.position,
+      apply(batch) {
+        result.position = rivals.pop() ?? result.position;
+        if (batch.previous !== result.position) return false;
+        result.position = batch.position;
+        result.entries.push(...batch.entries.map(formatEntry));
+        if (batch.entries.length > 0) result.sizes.push(batch.entries.length);
+        return true;
+      },
+    };
+    if (redact) model.redact = (entries) => result.redacted.push(...entries.map(formatEntry));
+    await log.project(query, model, { consumer: name, until: "tail", signal });
+    return result;
+  },
   async decide({ stream, entries, limit = Infinity, key, minted_at, ack, cancel, ...args }, log, common) {
     const change: Unchecked = { entries: entries.map(toNewEntry), ...guards(args), ...(cancel && { cancel }) };
     if (ack) change.ack = ack.map((receipt: string) => jobs.get(receipt));

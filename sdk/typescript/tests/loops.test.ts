@@ -2,9 +2,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import type { Aggregate, ApplyBatch, Position } from "@synod/client";
+import type { Aggregate } from "@synod/client";
 import { startCluster } from "@synod/client/testing";
-import { texts, unchecked } from "./support.js";
+import { eventually, MemoryModel, texts, unchecked } from "./support.js";
 
 const counter: Aggregate<number> = { initial: 0, evolve: (count) => count + 1 };
 
@@ -64,30 +64,27 @@ test("a snapshot is used only while it is valid", async () => {
   const snapshot = { ...(await stream.fold(counter)), state: 100 };
   await stream.append("");
   assert.equal((await stream.decide(counter, () => [], { snapshot })).snapshot.state, 101);
-  assert.equal((await stream.fold(counter, { snapshot: { ...snapshot, logId: "other" } })).state, 2);
+  await using other = await startCluster({ replicas: 1 });
+  assert.equal((await other.client().stream("a").fold(counter, { snapshot })).state, 0);
   await stream.delete();
   await stream.append("");
   assert.equal((await stream.fold(counter, { snapshot })).state, 1);
 });
 
-test("a projection resumes at its position", async () => {
+test("a projection continues after a restart of its member", async () => {
   await using cluster = await startCluster({ replicas: 1 });
   const [log, query, stop] = [cluster.client(), { tags: ["a"] }, new AbortController()];
-  await log.appendMany(Array(1_200).fill(""), query);
-  await log.append("no match");
-  let count = 0;
-  let position: Position | undefined;
-  const apply: ApplyBatch = async (entries, next) => {
-    assert.ok(entries.length <= 500);
-    for (const entry of entries) assert.equal(entry.index, ++count);
-    position = next;
-    stop.abort();
-  };
-  await assert.rejects(log.project(query, apply, { signal: stop.signal }), { name: "AbortError" });
-  await log.project(query, apply, { position, consumer: "report", until: "tail" });
-  await log.project(query, apply, { position, until: "tail" });
-  assert.deepEqual([count, (await log.consumers.get("report")).index], [1_200, 1_201]);
-  await assert.rejects(log.project(query, apply, { position: { logId: "other", index: 1 } }), { reason: "OTHER_LOG" });
+  const model = new MemoryModel();
+  const projection = log.project(query, model, { consumer: "report", signal: stop.signal });
+  await log.append("", query);
+  await eventually(() => model.indexes.includes(1));
+  await cluster.kill(0);
+  await cluster.start(0);
+  await log.append("", query);
+  await eventually(() => model.indexes.includes(2));
+  stop.abort();
+  await assert.rejects(projection, { name: "AbortError" });
+  assert.deepEqual([model.indexes, await log.locks()], [[1, 2], []]);
 });
 
 test("the last entries are followed by new ones", async () => {
@@ -105,7 +102,7 @@ test("the last entries are followed by new ones", async () => {
 });
 
 test("the loops start after retention has passed a timer", { timeout: 120_000 }, async () => {
-  await using cluster = await startCluster({ replicas: 1, retention: { maxAge: "1d" } });
+  await using cluster = await startCluster({ replicas: 1, retention: { maxAge: "1d", rules: [{ truncate: true }] } });
   const [log, day, query] = [cluster.client(), 86_400_000, { tags: ["a"] }];
   const stream = log.stream("a");
   const appendAndExpire = async () => {
@@ -122,10 +119,10 @@ test("the loops start after retention has passed a timer", { timeout: 120_000 },
   assert.deepEqual(await texts(await stream.subscribe({ last: 20 }, { until: "tail" })), ["4"]);
   assert.deepEqual(await texts(await stream.subscribe({ last: 20 }, { retainedOnly: true, until: "tail" })), ["2", "4"]);
 
-  const fail = () => assert.fail("applied");
+  const fail = { position: () => "", apply: () => assert.fail("applied"), reset: () => assert.fail("reset") };
   await assert.rejects(log.project(query, fail), { reason: "COMPACTED" });
   const options = { consumer: "report", retainedOnly: true, until: "tail" } as const;
-  await log.project(query, () => {}, options);
+  await log.project(query, new MemoryModel(), options);
   assert.equal((await log.consumers.get("report")).index, 4);
   // A rebuild.
   await assert.rejects(log.project(query, fail, options), /applied/);

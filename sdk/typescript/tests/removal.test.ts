@@ -2,10 +2,10 @@
 import assert from "node:assert/strict";
 import { join } from "node:path";
 import { test } from "node:test";
-import type { Aggregate, ProjectOptions } from "@synod/client";
+import type { Aggregate } from "@synod/client";
 import { Replica } from "@synod/client/machine";
 import { startCluster } from "@synod/client/testing";
-import { eventually, run, texts } from "./support.js";
+import { eventually, MemoryModel, run, texts } from "./support.js";
 
 const joined: Aggregate<string> = { initial: "", evolve: (state, entry) => state + entry.text };
 const orders = { categories: ["order"] };
@@ -15,15 +15,14 @@ test("a snapshot learns of a redaction and of an expiry", async () => {
   const log = cluster.client();
   const cart = log.stream("cart:1");
   await cart.append("address", { tags: ["user:1"] });
-  const [before, notices] = [await cart.fold(joined), await cart.subscribe(2, { notices: true })];
+  const [before, events] = [await cart.fold(joined), await cart.subscribe(2)];
   await log.stream("user:1").delete({ erase: true });
-  assert.ok((await notices.next({ timeout: 60_000 })).value?.redactionMarker);
   const snapshot = await cart.fold(joined, { snapshot: before });
   assert.equal(snapshot.state, "");
   assert.equal((await cart.fold(joined, { snapshot: { ...snapshot, state: "kept" } })).state, "kept");
   await cluster.advanceTime(7_200_000);
   await cluster.advanceTime(7_200_000);
-  assert.equal((await notices.next({ timeout: 60_000 })).value?.tombstone, "idle");
+  assert.equal((await events.next({ timeout: 60_000 })).value?.tombstone, "idle");
   await assert.rejects(cart.fold(joined, { snapshot }), { reason: "COMPACTED" });
 });
 
@@ -35,7 +34,7 @@ test("the state has no tombstones, and no part of a stream", async () => {
   await stream.appendMany(Array(2_000).fill(""));
   const entries = stream.read(1, { state: true });
   await entries.next();
-  await stream.delete();
+  await stream.delete({ erase: true });
   await assert.rejects(texts(entries), { reason: "COMPACTED" });
   assert.equal((await texts(await log.subscribe({ last: 1 }, { query: orders, until: "tail" })))[0], "kept");
 });
@@ -43,26 +42,21 @@ test("the state has no tombstones, and no part of a stream", async () => {
 test("a projection that is out of date fails or is rebuilt", async () => {
   await using cluster = await startCluster({ replicas: 1 });
   const log = cluster.client();
-  const position = { logId: await log.logId(), index: 1 };
-  const calls: unknown[] = [];
-  const reset = () => calls.push("reset");
-  const project = async (options: ProjectOptions) => {
-    await log.project(orders, (entries) => calls.push(...entries.map(({ index }) => index)), {
-      ...options,
-      position,
-      until: "tail",
-    });
-    return calls.splice(0);
-  };
-  await log.append("address", { tags: ["order:1", "user:1"] });
-  await log.stream("user:1").delete({ erase: true });
-  assert.deepEqual(await project({ redactionMarkers: true }), [3]);
-  await assert.rejects(project({}), { reason: "COMPACTED" });
-  assert.deepEqual(await project({ reset }), ["reset", 1]);
+  const model = new MemoryModel();
+  const options = { consumer: "report", until: "tail" } as const;
+  for (const name of ["order:1", "order:2"]) await log.stream(name).append("");
+  await log.project(orders, model, options);
+  await log.consumers.delete("report");
   await log.stream("order:1").delete();
   await run(process.env["SYNOD"] ?? "synod", ["admin", "purge", "--data-dir", join(cluster.directory, "dev-0")]);
-  await assert.rejects(project({ redactionMarkers: true }), { reason: "COMPACTED" });
-  assert.deepEqual(await project({ reset }), ["reset"]);
+  await assert.rejects(log.project(orders, model, options), { reason: "COMPACTED" });
+  const reset = (previous: string) => {
+    assert.equal(previous, model.stored);
+    Object.assign(model, new MemoryModel());
+    return true;
+  };
+  await log.project(orders, Object.assign(model, { reset }), options);
+  assert.deepEqual(model.indexes, [2]);
 });
 
 test("a replica follows a query from its own position", async () => {

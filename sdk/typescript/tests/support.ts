@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
-import type { Entry } from "@synod/client";
+import type { Batch, Entry } from "@synod/client";
 import type { Cluster } from "@synod/client/testing";
 
 export const run = promisify(execFile);
@@ -47,4 +47,20 @@ export async function runProgram(cluster: Cluster, source: string): Promise<stri
 export async function retainEntries(cluster: Cluster, count: number): Promise<void> {
   const args = ["admin", "settings", "--data-dir", join(cluster.directory, "dev-0"), "--retain-entries", String(count)];
   await run(process.env["SYNOD"] ?? "synod", args);
+}
+
+/** A read model that has the indexes of its entries. */
+export class MemoryModel {
+  stored = "";
+  indexes: number[] = [];
+
+  position(): string {
+    return this.stored;
+  }
+
+  async apply({ entries, position }: Batch): Promise<boolean> {
+    this.indexes.push(...entries.map(({ index }) => index));
+    this.stored = position;
+    return true;
+  }
 }

@@ -1,22 +1,26 @@
 //! The position that every read returns, and that reads, subscriptions and conditions accept (docs: socket.md, "Positions").
 //!
-//! Clients store it, so it is a protobuf message, which can gain a field. It is not signed: it grants no access, and a forged one
-//! harms only its own reader.
+//! Clients store it, so it is a protobuf message, which can gain a field. A forged one harms only its own reader. The
+//! exception is the index of a read of several pages, which shows entries that were deleted since: that is signed.
 
 use crate::log_id;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prost::Message;
 use sha2::{Digest, Sha256};
+use std::collections::BTreeMap;
 use synod_log::history::History;
-use synod_log::reads::{ReaderCopy, ResumeToken};
+use synod_log::query::{TermHash, TermHasher};
+use synod_log::reads::{Moment, ResumeToken, Snapshot};
 use synod_log::{ClusterId, Index, Time};
 use synod_member::failure::{self, Result};
 use synod_member::replica::shared::Shared;
 use synod_proto::v1::Query;
 
-/// The longest text that is decoded, in bytes.
-const MAX_BYTES: usize = 1_024;
+/// The longest text that is decoded, in bytes. It has room for the floors of all types and categories.
+const MAX_BYTES: usize = 128 << 10;
+
+const DAMAGED: &str = "`position` must be that of an earlier response, unchanged";
 
 /// A hash of what a reader selects, whatever the order of its names; 0 for the whole log. It detects mistakes, not forgeries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,8 +51,19 @@ fn hash_name(kind: u8, name: &str) -> u32 {
     u32::from_le_bytes([digest[0], digest[1], digest[2], digest[3]])
 }
 
+/// A [`Moment`] without its index.
+#[derive(Clone, PartialEq, Message)]
+struct EncodedMoment {
+    #[prost(fixed64, tag = "1")]
+    signature: u64,
+    #[prost(btree_map = "fixed64, uint64", tag = "2")]
+    floors: BTreeMap<u64, u64>,
+    #[prost(fixed64, tag = "3")]
+    rules: u64,
+}
+
 /// What a reader has got so far.
-#[derive(Clone, Copy, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message)]
 pub(crate) struct Position {
     /// A forward reader continues after this index.
     #[prost(uint64, tag = "1")]
@@ -62,9 +77,9 @@ pub(crate) struct Position {
     /// The stamp of a feed: see [`ResumeToken`].
     #[prost(uint64, optional, tag = "4")]
     feed_stamp: Option<u64>,
-    /// The stamp of a read of a state that has more pages.
-    #[prost(fixed64, optional, tag = "5")]
-    page_stamp: Option<u64>,
+    /// Set in a read of a state that has more pages. Its index is [`Position::seen`].
+    #[prost(message, optional, tag = "5")]
+    moment: Option<EncodedMoment>,
     #[prost(uint64, tag = "6")]
     accepted: u64,
     /// See [`History::state_token`]; 0 if the reader must not cache its entries.
@@ -79,6 +94,15 @@ pub(crate) struct Position {
     /// Whether it is the end of the log, and the reader has no entries.
     #[prost(bool, tag = "10")]
     is_tail: bool,
+    /// See [`ResumeToken::erasures`], if that is not [`Position::seen`]. Between pages, the erasures that the last one has applied.
+    #[prost(uint64, optional, tag = "11")]
+    erasures: Option<u64>,
+    /// See [`ResumeToken::deletions`].
+    #[prost(uint64, tag = "12")]
+    deletions: u64,
+    /// Whether the reader has asked to begin beyond the end of the log.
+    #[prost(bool, tag = "13")]
+    is_ahead: bool,
     /// The halves of the log id. They come last, so that a truncated position is invalid.
     #[prost(fixed64, optional, tag = "14")]
     log_high: Option<u64>,
@@ -100,13 +124,55 @@ impl Position {
         Position {
             feed_stamp: Some(token.stamp),
             accepted: token.accepted.0,
+            erasures: (token.erasures != token.seen).then_some(token.erasures.0),
+            deletions: token.deletions.0,
             ..Position::new(through, token.seen)
         }
     }
 
-    /// Between two pages of a state.
-    pub(crate) fn of_page(through: Index, token: ResumeToken) -> Position {
-        Position { page_stamp: Some(token.stamp), ..Position::new(through, token.seen) }
+    /// Of a feed that knows only its index. It may have passed an erasure, but not yet the markers that report its redactions.
+    pub(crate) fn of_index(through: Index) -> Position {
+        Position { erasures: Some(0), is_ahead: true, ..Position::new(through, through) }
+    }
+
+    /// Between two pages of a state, of which the last was read when the log ended at `last`.
+    pub(crate) fn of_page(through: Index, moment: &Moment, last: Index, hasher: TermHasher) -> Position {
+        let floors = moment.floors.iter().map(|(name, index)| (name.0, index.0)).collect();
+        let encoded =
+            EncodedMoment { signature: hasher.signature(moment.index), floors, rules: moment.rules };
+        Position { moment: Some(encoded), erasures: Some(last.0), ..Position::new(through, moment.index) }
+    }
+
+    /// The position, as given out by a member whose log ends at `last`.
+    pub(crate) fn with_end(self, last: Index) -> Position {
+        Position { is_ahead: self.through() > last, ..self }
+    }
+
+    /// An index that the log had when this position was made.
+    pub(crate) fn reached(&self) -> Index {
+        if self.is_ahead { Index(0) } else { self.through().max(self.seen()).max(self.page_erasures()) }
+    }
+
+    /// The erasures up to this index were applied to the reader's last page.
+    pub(crate) fn page_erasures(&self) -> Index {
+        self.erasures.map_or(self.seen(), Index)
+    }
+
+    /// The same for all that it has read.
+    fn applied_erasures(&self) -> Index {
+        if self.moment.is_some() { self.seen() } else { self.page_erasures() }
+    }
+
+    /// The moment of the first page, if a read in this direction has more.
+    pub(crate) fn moment(&self, is_backward: bool, hasher: TermHasher) -> Result<Option<Moment>> {
+        let Some(encoded) = self.moment.as_ref().filter(|_| is_backward == self.is_backward()) else {
+            return Ok(None);
+        };
+        if encoded.signature != hasher.signature(self.seen()) {
+            return Err(failure::invalid(DAMAGED));
+        }
+        let floors = encoded.floors.iter().map(|(name, index)| (TermHash(*name), Index(*index))).collect();
+        Ok(Some(Moment { index: self.seen(), floors, rules: encoded.rules }))
     }
 
     pub(crate) fn of_tail(last: Index, token: ResumeToken) -> Position {
@@ -165,29 +231,27 @@ impl Position {
     pub(crate) fn within_message(text: &str, entry: Index) -> Option<String> {
         let (end, log) = Position::from_text(text)?;
         let Position { through, seen_offset, .. } = Position::new(entry, end.seen());
-        Some(Position { through, seen_offset, ..end }.to_text(log))
+        Some(Position { through, seen_offset, ..end }.into_text(log))
     }
 
     /// For a feed that continues here.
     pub(crate) fn feed(&self, history: &History) -> ResumeToken {
-        match self.feed_stamp {
-            Some(stamp) => ResumeToken { seen: self.seen(), stamp, accepted: Index(self.accepted) },
-            None => ResumeToken::of_feed(history, self.seen()),
+        ResumeToken {
+            seen: self.seen(),
+            stamp: self.feed_stamp.unwrap_or(history.manifest.change_count),
+            accepted: Index(self.accepted),
+            erasures: self.applied_erasures(),
+            deletions: Index(self.deletions),
         }
     }
 
-    /// For a read of a state that continues here. The caller says that its copy was current at `current`, or later.
-    pub(crate) fn copy(&self, is_backward: bool, current: Index) -> ReaderCopy {
-        match self.page_stamp {
-            Some(stamp) if is_backward == self.is_backward() => {
-                ReaderCopy::Pages(ResumeToken { seen: self.seen(), stamp, accepted: Index(0) })
-            }
-            _ => ReaderCopy::Snapshot(self.seen().max(current)),
-        }
+    /// For a read of a state that continues here. The caller has added its own appends up to `through`.
+    pub(crate) fn snapshot(&self, through: Index) -> Snapshot {
+        Snapshot { through, seen: self.seen().max(through), erasures: self.applied_erasures() }
     }
 
     /// The text that clients get.
-    pub(crate) fn to_text(self, log: ClusterId) -> String {
+    pub(crate) fn into_text(self, log: ClusterId) -> String {
         let log = u128::from_be_bytes(log.0);
         let position = Position { log_high: Some((log >> 64) as u64), log_low: Some(log as u64), ..self };
         URL_SAFE_NO_PAD.encode(position.encode_to_vec())
@@ -203,21 +267,22 @@ impl Position {
         has_successors.then_some((position, ClusterId(log.to_be_bytes())))
     }
 
-    /// The position in a request; `None` if it is empty. Fails if it is damaged, or of another log or query.
+    /// The position in a request; `None` if it is empty. Fails if it is damaged, or of another log, or of another query
+    /// than the given one.
     pub(crate) fn parse(
         shared: &Shared,
         text: &str,
-        query: impl FnOnce() -> QueryHash,
+        query: impl FnOnce() -> Option<QueryHash>,
     ) -> Result<Option<Position>> {
         if text.is_empty() {
             return Ok(None);
         }
         let Some((position, log)) = Position::from_text(text) else {
-            return Err(failure::invalid("`position` must be that of an earlier response, unchanged"));
+            return Err(failure::invalid(DAMAGED));
         };
         log_id::check_id(shared, log)?;
         // A reader of the whole log has seen the matches of any query.
-        if position.query != 0 && QueryHash(position.query) != query() {
+        if position.query != 0 && query().is_some_and(|query| query != QueryHash(position.query)) {
             return Err(failure::invalid(
                 "`position` is of a read of other entries: send it with the same stream or query",
             ));
@@ -234,7 +299,7 @@ mod tests {
     fn a_position_keeps_its_log_and_is_invalid_if_truncated() {
         let log = ClusterId(*b"0123456789abcdef");
         for seen in [0, 9, 1 << 40].map(Index) {
-            let text = Position::new(Index(9), seen).with_state_token(4).to_text(log);
+            let text = Position::new(Index(9), seen).with_state_token(4).into_text(log);
             let (position, its_log) = Position::from_text(&text).unwrap();
             assert_eq!(
                 (position.through(), position.seen(), position.state_token, its_log),

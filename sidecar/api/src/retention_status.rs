@@ -20,16 +20,18 @@ const MAX_DELAYS: usize = 16;
 /// Returns the first invalid field.
 pub fn policy_from_proto(policy: v1::RetentionPolicy) -> Result<Policy, PolicyError> {
     let rules = policy.rules.into_iter().map(|rule| {
-        let v1::RetentionRule { types, category, max_age_ms, max_idle_ms, keep_last, forever } = rule;
-        RuleFields { types, category, max_age_ms, max_idle_ms, keep_last, forever }
+        let v1::RetentionRule { types, category, max_age_ms, max_idle_ms, keep_last, forever, truncate } =
+            rule;
+        RuleFields { types, category, max_age_ms, max_idle_ms, keep_last, forever, truncate }
     });
     Policy::from_fields(rules, policy.grace_period_ms, policy.purge_within_ms)
 }
 
 pub(crate) fn policy_to_proto(policy: &Policy) -> v1::RetentionPolicy {
     let rules = policy.rules.iter().map(|rule| {
-        let RuleFields { types, category, max_age_ms, max_idle_ms, keep_last, forever } = rule.into();
-        v1::RetentionRule { types, category, max_age_ms, max_idle_ms, keep_last, forever }
+        let RuleFields { types, category, max_age_ms, max_idle_ms, keep_last, forever, truncate } =
+            rule.into();
+        v1::RetentionRule { types, category, max_age_ms, max_idle_ms, keep_last, forever, truncate }
     });
     v1::RetentionPolicy {
         rules: rules.collect(),
@@ -41,9 +43,17 @@ pub(crate) fn policy_to_proto(policy: &Policy) -> v1::RetentionPolicy {
 /// Returns `None` if this member has no log yet.
 pub(crate) async fn status(shared: &Shared) -> failure::Result<Option<v1::HistoryStatus>> {
     let handle = shared.handle();
-    let state =
-        handle.inspect(|state| (state.history().clone(), state.log_time(), purge_status(state))).await?;
-    let Some((history, now, purge)) = state else { return Ok(None) };
+    let state = handle
+        .inspect(|state| {
+            (
+                state.history().clone(),
+                state.log_time(),
+                purge_status(state),
+                state.do_streams_exceed_retention(),
+            )
+        })
+        .await?;
+    let Some((history, now, purge, streams_exceed_retention)) = state else { return Ok(None) };
     let manifest = &history.manifest;
     let copy_of = |file: &HistoryFile| handle.history_store().local_copy(file);
     let missing = manifest.files.iter().filter(|file| copy_of(file) < file.minimum()).map(missing_file);
@@ -57,6 +67,7 @@ pub(crate) async fn status(shared: &Shared) -> failure::Result<Option<v1::Histor
         policy: Some(policy_to_proto(&history.rules.policy)),
         grace_left_ms: grace_left.and_then(|left| left.as_millis().try_into().ok()),
         purge: Some(purge),
+        streams_exceed_retention,
         missing_files: missing.collect(),
         tiering: Some(tiering_status(&history, copy_of)),
     }))

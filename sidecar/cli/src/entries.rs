@@ -38,8 +38,6 @@ enum Mode {
     Events,
     /// What the streams are now, as a load returns them: without tombstones and expired entries.
     State,
-    /// Events and redaction markers, to keep a copy up to date. Only for following the log.
-    Changes,
     /// The entries as appended, also those of deleted streams. A remote client needs the permission raw.
     Raw,
 }
@@ -75,13 +73,7 @@ impl View {
             mode != Mode::State,
             "--mode state cannot follow the log or begin at a time: use --mode events"
         );
-        Ok(SubscribeOptions {
-            query,
-            retained_only,
-            raw: mode == Mode::Raw,
-            notices: mode == Mode::Changes,
-            ..SubscribeOptions::default()
-        })
+        Ok(SubscribeOptions { query, retained_only, raw: mode == Mode::Raw, ..SubscribeOptions::default() })
     }
 }
 
@@ -148,7 +140,6 @@ pub(super) struct ReadOptions {
 type Entries = BoxStream<'static, Result<Entry, RequestError>>;
 
 pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
-    ensure!(options.follow || options.view.mode != Mode::Changes, "--mode changes needs --follow");
     let client = options.member.client()?;
     let tail = client.tail(options.consistency()).await.map_err(|error| options.member.explain(error))?;
     let end = options.end(tail)?;

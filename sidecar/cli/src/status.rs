@@ -208,6 +208,12 @@ fn history_rows(history: &HistoryStatus, row: &mut impl FnMut(&str, String)) {
     if let Some(grace) = describe_grace(history) {
         row("Retention", grace);
     }
+    if history.streams_exceed_retention {
+        row(
+            "Retention",
+            "streams without a rule exceed the default retention: give their categories a rule".to_owned(),
+        );
+    }
     match &history.purge {
         Some(purge) if purge.purged_through < purge.deleted_through => {
             let overdue = if purge.overdue { "overdue: " } else { "" };

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use futures::TryStreamExt;
 use serde_json::json;
 use std::collections::BTreeSet;
-use synod_client::{Client, Consistency, Row, TableEvent};
+use synod_client::{Client, Consistency, Row, RowChange, TableEvent};
 use synod_proto::v1;
 
 #[derive(Clone, Debug, Args)]
@@ -129,11 +129,13 @@ fn print_event(event: TableEvent, keys: &mut BTreeSet<String>, output: Format) -
             former.difference(keys).try_for_each(print_deleted)?;
             rows.iter().try_for_each(|row| print_row(row, output))
         }
-        TableEvent::Put(row) => {
-            keys.insert(row.key.clone());
-            print_row(&row, output)
-        }
-        TableEvent::Delete { key, .. } => keys.take(&key).iter().try_for_each(print_deleted),
+        TableEvent::Changes(changes) => changes.into_iter().try_for_each(|change| match change {
+            RowChange::Put(row) => {
+                keys.insert(row.key.clone());
+                print_row(&row, output)
+            }
+            RowChange::Delete { key, .. } => keys.take(&key).iter().try_for_each(print_deleted),
+        }),
         TableEvent::Stale | TableEvent::Resumed => {
             print_staleness(event == TableEvent::Stale);
             Ok(())

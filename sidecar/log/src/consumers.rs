@@ -138,6 +138,10 @@ pub struct Consumers {
     /// For those that have exceeded their grant's retention hold: the last index that was removed ahead of them.
     #[n(3)]
     overrun: BTreeMap<String, Index>,
+    /// The last index of the log at each one's registration. Later plain deletions hide nothing from it. A seek raises this over the
+    /// deletions that are purged, and so accepts their loss.
+    #[n(4)]
+    pub registered_at: BTreeMap<String, Index>,
 }
 
 impl Consumers {
@@ -162,6 +166,7 @@ impl Consumers {
         self.positions.remove(name);
         self.leases.remove(name);
         self.owners.remove(name);
+        self.registered_at.remove(name);
         self.overrun.remove(name);
     }
 
@@ -218,8 +223,10 @@ impl Consumers {
         context: &Context,
     ) -> Option<Result<Reply, ApplyError>> {
         let name = operation.name();
+        let may_have_gap = self.overrun.contains_key(name)
+            || self.registered_at.get(name).is_some_and(|index| *index < context.purging_through);
         let renews = self.leases.contains_key(name)
-            || self.overrun.contains_key(name) && matches!(operation, ConsumerOperation::Seek { .. })
+            || may_have_gap && matches!(operation, ConsumerOperation::Seek { .. })
             || matches!(operation, ConsumerOperation::Lease { expiry, .. } if !expiry.is_zero());
         match self.decide(operation, context) {
             Ok(next) if renews || next.as_ref() != self.positions.get(name) => None,
@@ -239,6 +246,9 @@ impl Consumers {
         };
         self.renew(name, context.now);
         if matches!(operation, ConsumerOperation::Seek { .. }) {
+            self.registered_at
+                .entry(name.into())
+                .and_modify(|index| *index = context.purging_through.max(*index));
             self.overrun.remove(name);
         }
         if let ConsumerOperation::Lease { expiry, .. } = operation {
@@ -251,6 +261,7 @@ impl Consumers {
             return Ok(Reply::ConsumerSet(index));
         }
         self.owners.extend(context.owner().map(|grant| (name.into(), Some(grant))));
+        self.registered_at.insert(name.into(), context.last_index);
         Ok(Reply::ConsumerCreated(index))
     }
 
@@ -265,6 +276,7 @@ impl Consumers {
         for (name, _) in self.leases.extract_if(.., |_, lease| now.minus(lease.renewed) >= lease.expiry) {
             self.positions.remove(&name);
             self.owners.remove(&name);
+            self.registered_at.remove(&name);
             self.overrun.remove(&name);
         }
     }
@@ -275,6 +287,11 @@ impl Consumers {
         for (name, index) in self.positions.iter().chain(&self.overrun) {
             ensure!(PART, *index <= last_index, "{name} is at {index}, but the log ends at {last_index}");
         }
+        ensure!(
+            PART,
+            self.registered_at.keys().eq(self.positions.keys()),
+            "the registrations are not those of the consumers"
+        );
         // A new consumer with the same name would inherit them.
         for name in self.leases.keys().chain(self.owners.keys()).chain(self.overrun.keys()) {
             ensure!(

@@ -57,6 +57,11 @@ impl<T> Query<T> {
     }
 }
 
+/// Whether the tag of a query is this stream, or its category.
+pub(crate) fn covers(tag: &str, stream: &str) -> bool {
+    tag == stream || wildcard_category(tag).is_some_and(|name| category_of(stream) == Some(name))
+}
+
 impl QueryItem {
     /// The tags that name one stream each.
     pub(crate) fn streams(&self) -> impl Iterator<Item = &str> {
@@ -66,6 +71,21 @@ impl QueryItem {
     /// The stream, if the item selects all of one stream. Only such an item has a version.
     pub fn whole_stream(&self) -> Option<&str> {
         self.streams().next().filter(|_| self.types.is_empty() && self.tags.len() == 1)
+    }
+
+    /// Whether all its tags name single streams, and there is at least one.
+    pub(crate) fn names_only_streams(&self) -> bool {
+        !self.tags.is_empty() && self.streams().count() == self.tags.len()
+    }
+
+    /// Whether it names this stream, or its category.
+    pub(crate) fn covers(&self, stream: &str) -> bool {
+        self.tags.iter().any(|tag| covers(tag, stream))
+    }
+
+    /// The query that has only this item.
+    pub(crate) fn alone(&self) -> Query {
+        Query { items: Vec::from([self.clone()]) }
     }
 
     /// See [`Query::matches`].
@@ -107,10 +127,7 @@ impl Query {
     pub fn matches_notice(&self, entry: &Entry) -> bool {
         let has_any_stream = self.matches_all() || self.items.iter().any(|item| item.tags.is_empty());
         let Some(stream) = entry.redacted_stream() else { return has_any_stream && entry.is_tombstone() };
-        let is_named = |tag: &String| {
-            tag == stream || wildcard_category(tag).is_some_and(|name| category_of(stream) == Some(name))
-        };
-        has_any_stream || self.items.iter().flat_map(|item| &item.tags).any(is_named)
+        has_any_stream || self.items.iter().any(|item| item.covers(stream))
     }
 
     /// Whether the entry is a deletion that may remove or redact a match. An erasure reaches the entries of any stream.
@@ -215,6 +232,26 @@ impl TermQuery {
         let mut query = self.clone();
         query.items.iter_mut().for_each(|item| item.tags.insert(0, term));
         if query.matches_all() { TermQuery::of(term) } else { query }
+    }
+
+    /// The query for the matches that also have one of these terms.
+    pub(crate) fn and_any(&self, terms: &[TermHash]) -> TermQuery {
+        if self.matches_all() {
+            return TermQuery::any_of(terms.iter().copied());
+        }
+        // An item has one list of alternatives, so each of its types becomes an item.
+        let mut items = Vec::new();
+        for QueryItem { types, tags } in &self.items {
+            if types.is_empty() {
+                items.push(QueryItem { types: terms.into(), tags: tags.clone() });
+            }
+            items.extend(
+                types
+                    .iter()
+                    .map(|name| QueryItem { types: terms.into(), tags: [&tags[..], &[*name]].concat() }),
+            );
+        }
+        Query { items }
     }
 
     /// The query for the entries that have this term.

@@ -63,6 +63,9 @@ impl TermHash {
     /// The term that every redaction marker has.
     pub const REDACTION: TermHash = TermHash(0xc2b2_ae3d_27d4_eb4f);
 
+    /// The term of every entry that is stored redacted.
+    pub(crate) const REDACTED: TermHash = TermHash(0x1656_67b1_9e37_79f9);
+
     fn unreserved(hash: u64) -> TermHash {
         TermHash(if hash & RESERVED == RESERVED { hash & !RESERVED } else { hash })
     }
@@ -118,6 +121,7 @@ enum Domain {
     Key = 3,
     Category = 4,
     FormerTag = 9,
+    Position = 10,
 }
 
 impl TermHasher {
@@ -152,6 +156,11 @@ impl TermHasher {
         self.hash(Domain::FormerTag, digest)
     }
 
+    /// Authenticates the index of a read, so that a client cannot choose one before a deletion.
+    pub fn signature(self, index: Index) -> u64 {
+        self.hash(Domain::Position, &index.0.to_le_bytes()).0
+    }
+
     /// The term of an idempotency key.
     pub fn key(self, key: &[u8]) -> TermHash {
         self.hash(Domain::Key, key)
@@ -176,7 +185,7 @@ pub enum QueryError {
         found: usize,
     },
     /// The tag of an entry is a wildcard.
-    #[error("{tag:?} stands for a whole category, which only a query can name: give one stream")]
+    #[error("{tag:?} has the reserved id *: give one stream")]
     Wildcard {
         /// The tag.
         tag: String,

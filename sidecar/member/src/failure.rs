@@ -37,9 +37,9 @@ pub const BACKPRESSURE_RETRY_HINT: Duration = Duration::from_millis(20);
 /// Retry hint when too many transfers are in progress.
 const BUSY_RETRY_HINT: Duration = Duration::from_millis(500);
 
-const RULE_ADVICE: &str = "To exempt streams such as `order:17` from the default retention, add a rule such as \
-                           {category: order, keep: forever}. What was removed before the rule, or lost, needs \
-                           `synod admin accept-loss`";
+const RULE_ADVICE: &str = "The default retention removes entries without tags, and streams under a `truncate` rule. To keep \
+                           others, add a rule such as {types: [paid], keep: forever}. What was removed before the rule, or \
+                           lost, needs `synod admin accept-loss`";
 
 /// A failure with the given reason, and perhaps a resource.
 pub fn rejected(kind: impl Into<ErrorKind>, message: impl ToString) -> Failure {
@@ -327,7 +327,18 @@ impl From<ReadError> for Box<Failure> {
                 Reason::Compacted,
                 format!("{error}: read from index {first}, or set `retained_only`. {RULE_ADVICE}"),
             ),
-            ReadError::Missed { .. } | ReadError::Lost { .. } => rejected(Reason::Compacted, error),
+            ReadError::Missed(gap) => {
+                let advice = if gap.can_rebuild {
+                    "discard what it has built, and begin again from index 1, or set `retained_only` to accept the gap"
+                } else {
+                    "the log cannot rebuild what it has built. To accept the gap, set `retained_only`, or seek its consumer"
+                };
+                Failure {
+                    can_reload: Some(gap.can_rebuild),
+                    ..rejected(Reason::Compacted, format!("{error}: {advice}"))
+                }
+            }
+            ReadError::Lost { .. } => rejected(Reason::Compacted, error),
             ReadError::Index(behind) => return behind.into(),
             ReadError::Cold(ColdError::Lost { .. }) => rejected(Reason::Damaged, error),
             ReadError::Pending | ReadError::File(_) | ReadError::Evicted(_) | ReadError::Cold(_) => {

@@ -26,6 +26,9 @@ pub enum Selector {
     /// The streams of this category: `order` for `order:17`.
     #[n(1)]
     Category(#[n(0)] String),
+    /// All streams without a rule of their own. Only with [`Lifetime::Truncate`].
+    #[n(2)]
+    OtherStreams,
 }
 
 /// How long a rule keeps its entries. Durations are in log time, from 1 s to 100 years.
@@ -44,6 +47,9 @@ pub enum Lifetime {
     /// This many of the newest entries of each stream, at least 1. Only for a category.
     #[n(3)]
     KeepLast(#[n(0)] u64),
+    /// As long as the [default retention](crate::settings::Retention) does. Only for streams.
+    #[n(4)]
+    Truncate,
 }
 
 /// One retention rule.
@@ -57,7 +63,8 @@ pub struct Rule {
     pub lifetime: Lifetime,
 }
 
-/// The retention rules of a log. Entries without a rule have the [default](crate::settings::Retention).
+/// The retention rules of a log. Without a rule, streams are kept, and entries without tags have the
+/// [default](crate::settings::Retention).
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Policy {
     /// At most one rule for each type and each category.
@@ -98,9 +105,20 @@ fn require_duration(duration: Duration, field: &str) -> Result<(), PolicyError> 
 }
 
 impl Rule {
+    /// Puts all streams without another rule under the default retention.
+    pub const TRUNCATE_OTHERS: Rule = Rule { selector: Selector::OtherStreams, lifetime: Lifetime::Truncate };
+
     fn validate<'a>(&'a self, seen: &mut BTreeSet<(&str, &'a str)>) -> Result<(), PolicyError> {
         let (field, names) = match &self.selector {
             Selector::Types(types) => ("types", types.as_slice()),
+            Selector::OtherStreams => {
+                require(self.lifetime == Lifetime::Truncate, "category", "give either types or a category")?;
+                return require(
+                    seen.insert(("truncate", "")),
+                    "truncate",
+                    "give only one rule without a category",
+                );
+            }
             Selector::Category(category) => {
                 let problem = "give only the part before the colon: \"order\" for the stream \"order:17\"";
                 require(!category.contains(':'), "category", problem)?;
@@ -123,6 +141,7 @@ impl Rule {
             |field| require(is_category, field, "applies to streams: give a category, not types");
         match self.lifetime {
             Lifetime::Forever => Ok(()),
+            Lifetime::Truncate => require_category("truncate"),
             Lifetime::MaxAge(age) => require_duration(age, "maxAge"),
             Lifetime::MaxIdle(idle) => require_category("maxIdle").and(require_duration(idle, "maxIdle")),
             Lifetime::KeepLast(count) => {
@@ -149,6 +168,8 @@ pub struct RuleFields {
     pub keep_last: Option<u64>,
     /// See [`Lifetime::Forever`].
     pub forever: bool,
+    /// See [`Lifetime::Truncate`].
+    pub truncate: bool,
 }
 
 impl RuleFields {
@@ -156,14 +177,18 @@ impl RuleFields {
         let selector = match (self.types.is_empty(), self.category) {
             (false, None) => Selector::Types(self.types),
             (true, Some(category)) => Selector::Category(category),
+            (true, None) if self.truncate => Selector::OtherStreams,
             _ => return Err("give either types or a category"),
         };
-        let lifetime = match (self.max_age_ms, self.max_idle_ms, self.keep_last, self.forever) {
-            (Some(age), None, None, false) => Lifetime::MaxAge(Duration::from_millis(age)),
-            (None, Some(idle), None, false) => Lifetime::MaxIdle(Duration::from_millis(idle)),
-            (None, None, Some(count), false) => Lifetime::KeepLast(count),
-            (None, None, None, true) => Lifetime::Forever,
-            _ => return Err("give exactly one of maxAge, maxIdle, keepLast and keep"),
+        let given = [
+            self.max_age_ms.map(Duration::from_millis).map(Lifetime::MaxAge),
+            self.max_idle_ms.map(Duration::from_millis).map(Lifetime::MaxIdle),
+            self.keep_last.map(Lifetime::KeepLast),
+            self.forever.then_some(Lifetime::Forever),
+            self.truncate.then_some(Lifetime::Truncate),
+        ];
+        let [lifetime] = Vec::from_iter(given.into_iter().flatten())[..] else {
+            return Err("give exactly one of maxAge, maxIdle, keepLast, keep and truncate");
         };
         Ok(Rule { selector, lifetime })
     }
@@ -175,9 +200,11 @@ impl From<&Rule> for RuleFields {
         match rule.selector.clone() {
             Selector::Types(types) => fields.types = types,
             Selector::Category(category) => fields.category = Some(category),
+            Selector::OtherStreams => {}
         }
         match rule.lifetime {
             Lifetime::Forever => fields.forever = true,
+            Lifetime::Truncate => fields.truncate = true,
             Lifetime::MaxAge(age) => fields.max_age_ms = age.as_millis().try_into().ok(),
             Lifetime::MaxIdle(idle) => fields.max_idle_ms = idle.as_millis().try_into().ok(),
             Lifetime::KeepLast(count) => fields.keep_last = Some(count),

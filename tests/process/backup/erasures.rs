@@ -349,7 +349,11 @@ async fn expired_bytes_leave_the_volume_of_an_idle_log() {
     let member = &cluster.members[0];
     member.client().append(SECRET).await.unwrap();
     assert_ne!(files_with(&member.data_dir, SECRET), BTreeSet::new());
-    set_retention(&cluster, json!({"maxAge": "1s", "purgeWithin": "2s"})).await;
+    set_retention(
+        &cluster,
+        json!({"rules": [{"truncate": true}], "gracePeriod": "0s", "maxAge": "1s", "purgeWithin": "2s"}),
+    )
+    .await;
     until("no file has the entry", || async {
         let files = files_with(&member.data_dir, SECRET);
         if files.is_empty() { Ok(()) } else { Err(files) }

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::common::append_numbers;
-use synod_client::{Position, ProjectOptions, Query, Reason, RequestError};
+use crate::read_model::MemoryModel;
+use synod_client::{Query, Reason};
 use synod_proto::admin::v1::restore_request::Until;
 use synod_proto::admin::v1::{
     ArchiveLocation, CancelRestoreRequest, InspectArchiveRequest, Lineage, RestoreMode, RestorePhase,
@@ -54,6 +55,8 @@ async fn clients_learn_of_a_switchover_and_keep_their_positions() {
     let (client, standby) = (source.members[0].client(), &target.members[0]);
     append_numbers(&client, 2).await;
     let queue = crate::streams::create_queue(&client, Default::default()).await;
+    let mut model = MemoryModel::default();
+    model.catch_up(&client, Query::all()).await.unwrap();
     let mut subscription = client.subscribe_with(3_u64, Default::default()).await.unwrap();
     let following = request(url, RestoreMode::Standby);
     for action in ["prepare", "commit"] {
@@ -68,15 +71,8 @@ async fn clients_learn_of_a_switchover_and_keep_their_positions() {
     let append =
         |member: &Member| command(&["append", "--socket", text(&member.socket), "--log-id", &former, "next"]);
     assert!(append(standby).status.success());
-    let position = Some(Position { log_id: former.clone(), index: 1 });
-    let options = ProjectOptions { position, until: synod_client::Until::Tail, ..Default::default() };
-    let mut indexes = Vec::new();
-    let apply = |entries: Vec<synod_client::Entry>, _| {
-        indexes.extend(entries.iter().map(|entry| entry.index));
-        std::future::ready(Ok::<_, RequestError>(()))
-    };
-    standby.client().project(Query::all(), options, apply).await.unwrap();
-    assert_eq!(indexes, [2, 3]);
+    model.catch_up(&standby.client(), Query::all()).await.unwrap();
+    assert_eq!((model.entries.len(), model.resets), (3, 0));
 
     // A restore may lack entries.
     flush(standby).await;

@@ -5,7 +5,7 @@ use crate::history::{administer, await_metric, read, seal, set_retention};
 use crate::streams::conflict;
 use futures::future::join_all;
 use serde_json::json;
-use synod_client::{NewEntry, Query, TableEvent};
+use synod_client::{NewEntry, Query, RowChange, TableEvent};
 use synod_proto::v1::tables_client::TablesClient;
 use synod_proto::v1::{Failure, WatchTableRequest};
 
@@ -29,11 +29,17 @@ async fn rows_are_swapped_listed_and_watched() {
     assert_eq!(next(&mut events).await, TableEvent::Snapshot(vec![table.get("a").await.unwrap().unwrap()]));
     table.put("b", "unwatched", None).await.unwrap();
     let version = table.put("a", "2", version).await.unwrap();
-    assert_eq!(next(&mut events).await, TableEvent::Put(table.get("a").await.unwrap().unwrap()));
+    assert_eq!(
+        next(&mut events).await,
+        TableEvent::Changes(vec![RowChange::Put(table.get("a").await.unwrap().unwrap())])
+    );
     cluster.members[0].kill();
     cluster.members[0].start();
     let version = table.delete("a", version).await.unwrap();
-    assert_eq!(next(&mut events).await, TableEvent::Delete { key: "a".into(), version });
+    assert_eq!(
+        next(&mut events).await,
+        TableEvent::Changes(vec![RowChange::Delete { key: "a".into(), version }])
+    );
     assert_eq!((table.get("a").await.unwrap(), table.list("").await.unwrap().len()), (None, 1));
     table.put("a", "again", 0).await.unwrap();
 }
@@ -58,9 +64,10 @@ async fn many_and_large_rows_come_in_pages() {
     let found =
         join_all(rows[1_200..].iter().map(async |row| table.get(&row.key).await.unwrap().unwrap())).await;
     assert!(found == rows[1_200..]);
-    for row in &rows[1_505..] {
-        assert!(next(&mut events).await == TableEvent::Put(row.clone()));
-    }
+    assert!(
+        next(&mut events).await
+            == TableEvent::Changes(rows[1_505..].iter().cloned().map(RowChange::Put).collect())
+    );
     assert!(next(&mut table.watch("")).await == TableEvent::Snapshot(rows));
 }
 
@@ -68,7 +75,7 @@ async fn many_and_large_rows_come_in_pages() {
 #[ignore = "suite: streams"]
 async fn rows_locks_and_schedules_outlast_retention_and_purges() {
     let mut cluster = Cluster::start_formed(1).await;
-    let rules = json!([{"category": "config", "keepLast": 1}]);
+    let rules = json!([{"category": "config", "keepLast": 1}, {"truncate": true}]);
     set_retention(&cluster, json!({"rules": rules, "gracePeriod": "0s"})).await;
     administer(&cluster, &["admin", "settings", "--seal-bytes=32768", "--retain-entries=2"]).await;
     let client = connect(&cluster.members[0]);
@@ -86,8 +93,11 @@ async fn rows_locks_and_schedules_outlast_retention_and_purges() {
     client.stream("ticks").delete(None).await.unwrap();
     seal(&cluster).await;
     administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;
-    until("the default retention applies", || async { unruled.get("a").await.err().ok_or("it does not") })
-        .await;
+    until("the default retention applies", || async {
+        let first = client.bounds(synod_client::Consistency::Linearizable).await.unwrap().first_index;
+        (first > 1).then_some(()).ok_or(first)
+    })
+    .await;
     cluster.members[0].kill();
     cluster.members[0].start();
     cluster.members[0].ready().await;
@@ -97,7 +107,7 @@ async fn rows_locks_and_schedules_outlast_retention_and_purges() {
     assert_eq!(next(&mut table.watch("")).await, TableEvent::Snapshot(vec![row]));
     table.put("a", "newer", version).await.unwrap();
     table.put("b", "again", 0).await.unwrap();
-    assert_eq!(unruled.watch("").next().await.unwrap().unwrap_err().reason, Reason::Compacted);
+    assert_eq!(unruled.watch("").next().await.unwrap().unwrap_err().reason, Reason::Invalid);
     let behind =
         WatchTableRequest { table: "config".into(), prefix: String::new(), after: Some(before_deletion) };
     let mut tables = TablesClient::new(synod_client::wire::channel(&cluster.members[0].socket).unwrap());
@@ -122,7 +132,10 @@ async fn watch_starts_over_only_if_an_erasure_has_redacted_its_rows() {
     next(&mut events).await;
     client.stream("user:bob").erase(None).await.unwrap();
     let version = client.stream("mail:al").erase(None).await.unwrap().last_index;
-    assert_eq!(next(&mut events).await, TableEvent::Delete { key: "al".into(), version });
+    assert_eq!(
+        next(&mut events).await,
+        TableEvent::Changes(vec![RowChange::Delete { key: "al".into(), version }])
+    );
     client.stream("user:ada").erase(None).await.unwrap();
     let row = table.get("ada").await.unwrap().unwrap();
     assert!(row.value.is_empty());

@@ -4,7 +4,7 @@ use super::*;
 use futures::TryStreamExt;
 use rustix::process::Signal;
 use std::collections::BTreeMap;
-use synod_client::{LockEvent, LockGuard, Start, SubscribeOptions, TableEvent};
+use synod_client::{LockEvent, LockGuard, RowChange, Start, SubscribeOptions, TableEvent};
 use synod_proto::v1::WatchLocksRequest;
 use synod_proto::v1::locks_client::LocksClient;
 
@@ -115,7 +115,8 @@ async fn leader_without_a_quorum_ends_its_watches() {
     others.iter().for_each(|member| member.signal(Signal::CONT));
     let version = client.table("t").put("k", "v", None).await.unwrap();
     assert_eq!(next(&mut rows).await, TableEvent::Resumed);
-    assert!(matches!(next(&mut rows).await, TableEvent::Put(row) if row.version == version));
+    let TableEvent::Changes(changes) = next(&mut rows).await else { panic!("no changes") };
+    assert!(matches!(&changes[..], [RowChange::Put(row)] if row.version == version));
     assert!(!next(&mut holder).await.is_stale);
     assert_eq!(next(&mut plain).await.index, version);
 }

@@ -62,11 +62,11 @@ async fn conditions_keys_and_times_reach_into_history() {
 
 #[tokio::test]
 #[ignore = "suite: process"]
-async fn only_reads_that_no_rule_covers_are_compacted() {
+async fn only_reads_of_truncated_streams_are_compacted() {
     let (cluster, client) = start(1).await;
     let (member, file) = (&cluster.members[0], cluster.dir.path().join("rules.json"));
     let rules =
-        json!({"rules": [{"category": "order", "keep": "forever"}], "maxEntries": 2, "gracePeriod": "0s"});
+        json!({"rules": [{"category": "chat", "truncate": true}], "maxEntries": 2, "gracePeriod": "0s"});
     std::fs::write(&file, rules.to_string()).unwrap();
     administer(member, &["admin", "retention", "set", file.to_str().unwrap(), "--yes"]);
     append(&client, "paid", &["order:1"]).await;
@@ -86,7 +86,8 @@ async fn only_reads_that_no_rule_covers_are_compacted() {
         );
     }
     let error = client.stream("chat:1").load().await.unwrap_err();
-    assert!(error.reason == Reason::Compacted && error.to_string().contains("rule"), "{error:?}");
+    assert!(error.reason == Reason::Invalid && error.to_string().contains("rule"), "{error:?}");
+    assert_eq!(indexes(read(&client, matching(Query::types(["paid"]))).await), [1]);
     let by_type = || matching(Query::types(["paid", "said"]));
     assert_eq!(read(&client, by_type()).await.unwrap_err().reason, Reason::Compacted);
     assert_eq!(indexes(read(&client, ReadOptions { retained_only: true, ..by_type() }).await), [1]);

@@ -1,9 +1,8 @@
 //! A watch, a projection, a snapshot or a paged read that is out of date learns of it.
 
 use super::*;
-use std::cell::RefCell;
-use std::future::ready;
-use synod_client::{Aggregate, LoadOptions, ProjectOptions, Snapshot, TableEvent};
+use crate::read_model::MemoryModel;
+use synod_client::{Aggregate, LoadOptions, RowChange, Snapshot, TableEvent};
 
 #[derive(Clone, Debug, Default)]
 struct Text(String);
@@ -29,37 +28,27 @@ async fn watch_loses_a_row_however_it_expires() {
         log.age_until("the row has expired", async || table.get("key").await.unwrap().is_none()).await;
         match tokio::time::timeout(TIMEOUT, watch.try_next()).await.unwrap().unwrap().unwrap() {
             TableEvent::Snapshot(rows) => assert!(rows.is_empty()),
-            event => assert!(matches!(event, TableEvent::Delete { .. }), "{event:?}"),
+            TableEvent::Changes(changes) => assert!(matches!(changes[..], [RowChange::Delete { .. }])),
+            event => panic!("{event:?}"),
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn projection_that_misses_an_erasure_fails_or_is_rebuilt() {
+async fn projection_is_redacted_until_the_purge_and_then_rebuilt() {
     let log = Log::start("").await;
-    let position = log.position(log.append("address", &["order:4", "user:17"]).await).await;
+    log.append("address", &["order:4", "user:17"]).await;
+    let mut models =
+        [Query::category("order"), Query::types(["address"])].map(|query| (MemoryModel::default(), query));
+    for (model, query) in &mut models {
+        model.catch_up(&log.client, query.clone()).await.unwrap();
+    }
     log.client.stream("user:17").erase(None).await.unwrap();
-    let options = ProjectOptions { position, until: Until::Tail, ..ProjectOptions::default() };
-    // The tombstone and the marker are in the log at first, and then they are purged.
-    for queries in [
-        [Query::category("order"), Query::types(["address"])],
-        [Query::category("order"), Query::category("user")],
-    ] {
-        for query in queries {
-            let copy = RefCell::new(b"address".to_vec());
-            let apply = |entries: Vec<Entry>, _| {
-                copy.borrow_mut().extend(entries.into_iter().flat_map(|entry| entry.payload));
-                ready(Ok::<_, RequestError>(()))
-            };
-            let error = log.client.project(query.clone(), options.clone(), apply).await.unwrap_err();
-            assert_eq!((error.reason, error.first_index), (Reason::Compacted, None), "{query:?}");
-            let reset = || {
-                copy.borrow_mut().clear();
-                ready(Ok(()))
-            };
-            log.client.project_with_reset(query, options.clone(), apply, reset).await.unwrap();
-            assert!(copy.borrow().is_empty());
+    for resets in [0, 1] {
+        for (mut model, query) in models.clone() {
+            model.catch_up(&log.client, query.clone()).await.unwrap();
+            assert_eq!((model.entries[&1].redacted, model.resets), (true, resets), "{query:?}");
         }
         log.purge().await;
     }
@@ -70,10 +59,13 @@ async fn projection_that_misses_an_erasure_fails_or_is_rebuilt() {
 async fn cached_state_does_not_outlast_a_redaction_or_a_deletion() {
     let log = Log::start("").await;
     let start = log.append("address", &["order:4", "user:17"]).await + 1;
-    let snapshot: Snapshot<Text> = log.client.stream("order:4").fold(None).await.unwrap();
+    let mut snapshots = Vec::new();
+    for stream in ["order:4", "user:17"].map(|tag| log.client.stream(tag)) {
+        snapshots.push((stream.fold::<Text>(None).await.unwrap(), stream));
+    }
     log.client.stream("user:17").erase(None).await.unwrap();
     for _ in 0..2 {
-        for stream in ["order:4", "user:17"].map(|tag| log.client.stream(tag)) {
+        for (snapshot, stream) in &snapshots {
             assert_eq!(stream.fold(Some(snapshot.clone())).await.unwrap().state.0, "");
             let error = stream.load_with(LoadOptions { start, ..LoadOptions::default() }).await.unwrap_err();
             assert_eq!(error.reason, Reason::Compacted);

@@ -26,21 +26,19 @@ async fn rule_that_matches_nothing_hides_no_gap() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn table_needs_its_rule_and_a_late_rule_needs_the_loss_accepted() {
-    let log = Log::start("maxAge: 1h").await;
+async fn only_a_truncated_table_is_rejected_and_needs_its_loss_accepted() {
+    let log = Log::start("maxAge: 1h, rules: [{category: config, truncate: true}]").await;
     let config = log.client.table("config");
     let error = config.put("theme", "dark", None).await.unwrap_err().to_string();
-    assert!(error.contains("keepLast") && error.contains("INVALID"), "{error}");
+    assert!(error.contains("truncates") && error.contains("INVALID"), "{error}");
     truncate(&log, log.append("put", &["config:theme"]).await).await;
 
-    log.set_retention(
-        "maxAge: 1h, rules: [{category: config, keepLast: 1}, {category: other, keep: forever}]",
-    );
+    log.set_retention("maxAge: 1h");
     assert_eq!(config.get("theme").await.unwrap_err().reason, Reason::Compacted);
     log.run("admin accept-loss --category config");
     assert!(config.get("theme").await.unwrap().is_none());
     config.put("theme", "dark", 0).await.unwrap();
-    assert_eq!(log.client.stream("other:1").load().await.unwrap_err().reason, Reason::Compacted);
+    log.client.table("other").put("1", "new", 0).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

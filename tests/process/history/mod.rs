@@ -54,6 +54,14 @@ pub(crate) async fn set_retention(cluster: &Cluster, retention: Value) {
         .await;
 }
 
+/// Puts all streams under the default retention, which the caller then sets.
+pub(crate) fn truncate_streams(member: &Member) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "{rules: [{truncate: true}], gracePeriod: 0s}").unwrap();
+    let output = member.admin(&["retention", "set", file.path().to_str().unwrap(), "--yes"]);
+    assert!(output.status.success(), "{output:?}");
+}
+
 /// Forms a cluster that seals every 32 KiB.
 async fn start(count: usize, prepare: impl FnMut(&mut Member)) -> Cluster {
     let cluster = Cluster::start_with(count, prepare).await;

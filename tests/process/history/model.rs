@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use synod_client::{AppendError, Reason, TableEvent};
+use synod_client::{AppendError, Reason, RowChange, TableEvent};
 use synod_log::Index;
 use synod_log::retention::{Lifetime, Rule, Selector};
 use synod_sim::random::Random;
@@ -33,6 +33,7 @@ struct Run {
 fn rule_json(rule: &Rule) -> Value {
     let mut fields = match rule.lifetime {
         Lifetime::Forever => json!({"keep": "forever"}),
+        Lifetime::Truncate => json!({"truncate": true}),
         Lifetime::MaxAge(age) => json!({"maxAge": format!("{}s", age.as_secs())}),
         Lifetime::MaxIdle(idle) => json!({"maxIdle": format!("{}s", idle.as_secs())}),
         Lifetime::KeepLast(count) => json!({"keepLast": count}),
@@ -40,6 +41,7 @@ fn rule_json(rule: &Rule) -> Value {
     match &rule.selector {
         Selector::Types(types) => fields["types"] = json!(types),
         Selector::Category(category) => fields["category"] = json!(category),
+        Selector::OtherStreams => {}
     }
     fields
 }
@@ -176,8 +178,14 @@ fn watch(client: &Client, table: &str) -> Arc<Mutex<Versions>> {
                 TableEvent::Snapshot(rows) => {
                     *copy = rows.into_iter().map(|row| (row.key, row.version)).collect()
                 }
-                TableEvent::Put(row) => drop(copy.insert(row.key, row.version)),
-                TableEvent::Delete { key, .. } => drop(copy.remove(&key)),
+                TableEvent::Changes(changes) => {
+                    for change in changes {
+                        match change {
+                            RowChange::Put(row) => drop(copy.insert(row.key, row.version)),
+                            RowChange::Delete { key, .. } => drop(copy.remove(&key)),
+                        }
+                    }
+                }
                 TableEvent::Stale | TableEvent::Resumed => {}
             }
         }

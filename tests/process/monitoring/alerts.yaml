@@ -544,6 +544,19 @@ tests:
             exp_annotations:
               summary: "Erased data of ns/shop is on the volumes after its deadline."
               description: "The status says what the purge waits for."
+  - name: "SynodRetentionNotMet: after an hour"
+    interval: 1m
+    input_series:
+      - {series: 'synod_streams_exceed_retention{namespace="ns", paxoscluster="shop"}', values: '0x10 1x70'}
+    alert_rule_test:
+      - {eval_time: 69m, alertname: SynodRetentionNotMet, exp_alerts: []}
+      - eval_time: 73m
+        alertname: SynodRetentionNotMet
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop}
+            exp_annotations:
+              summary: "Streams keep ns/shop beyond its default retention."
+              description: "Give their categories a retention rule, which may keep them forever."
   - name: "SynodDiskDamaged: a history file that stays missing, and not a member that is fetching them"
     interval: 1m
     input_series:

@@ -165,12 +165,7 @@ async fn keys_sessions_and_consumers_belong_to_their_grant() {
         failure(
             log.subscribe(with_token(
                 &bill,
-                SubscribeRequest {
-                    start: Some(Start::Consumer(name())),
-                    query: None,
-                    end: None,
-                    ..Default::default()
-                },
+                SubscribeRequest { consumer: name(), query: None, end: None, ..Default::default() },
             ))
             .await,
         ),

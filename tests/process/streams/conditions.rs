@@ -44,9 +44,14 @@ async fn condition_on_trimmed_entries_never_passes() {
     let (account, other) = (client.stream("account"), client.stream("other"));
     account.append("opened", 0).await.unwrap();
     assert_eq!(rejection(account.append("early", 2).await), Reason::BeyondTail.into());
-    change_settings(&cluster, &["--retain-entries=4"]).await;
+    crate::history::set_retention(
+        &cluster,
+        serde_json::json!({"rules": [{"truncate": true}], "maxEntries": 4, "gracePeriod": "0s"}),
+    )
+    .await;
+    assert_eq!(rejection(other.append("before any trim", 0).await), Reason::Invalid.into());
     trim_past(&client, 1).await;
-    change_settings(&cluster, &["--retain-entries=0"]).await;
+    crate::history::set_retention(&cluster, serde_json::json!({})).await;
     for stream in [&account, &other] {
         assert_eq!(rejection(stream.append("opened again", 0).await), Reason::Compacted.into());
         assert_eq!(stream.load().await.unwrap_err().reason, Reason::Compacted);

@@ -114,7 +114,8 @@ async fn timers_and_cancellations_outlive_retention_but_not_erasure() {
     let mut cluster = Cluster::start_formed(3).await;
     let client = connect(&cluster.members[0]);
     administer(&cluster, &["admin", "settings", "--seal-bytes=32768"]).await;
-    set_retention(&cluster, json!({"maxEntries": 1, "gracePeriod": "0s"})).await;
+    set_retention(&cluster, json!({"rules": [{"truncate": true}], "maxEntries": 1, "gracePeriod": "0s"}))
+        .await;
     let queue = create_queue(&client, QueueOptions::default()).await;
     queue.pause().await.unwrap();
     let timer = |tag| job().tag(tag).delay(Duration::from_secs(2));

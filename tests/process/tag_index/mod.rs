@@ -212,6 +212,7 @@ async fn start(member: &mut Member) -> Log {
 }
 
 fn retain_entries(member: &Member, entries: u64) {
+    crate::history::truncate_streams(member);
     let output = member.admin(&["settings", "--retain-entries", &entries.to_string()]);
     assert!(output.status.success(), "{}", stderr(&output));
 }

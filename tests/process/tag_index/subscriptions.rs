@@ -14,9 +14,17 @@ pub(super) struct Subscriber {
 }
 
 impl Subscriber {
-    pub(super) async fn new(log: &Log, query: &Query, start: Start, end: Option<End>) -> Subscriber {
+    /// Without a start, it begins at the consumer `c`.
+    pub(super) async fn new(
+        log: &Log,
+        query: &Query,
+        start: impl Into<Option<Start>>,
+        end: Option<End>,
+    ) -> Subscriber {
+        let start = start.into();
+        let consumer = if start.is_none() { "c".into() } else { String::new() };
         let request =
-            SubscribeRequest { start: Some(start), query: Some(query.clone()), end, ..Default::default() };
+            SubscribeRequest { start, consumer, query: Some(query.clone()), end, ..Default::default() };
         Subscriber { messages: log.0.clone().subscribe(request).await.unwrap().into_inner() }
     }
 
@@ -45,7 +53,7 @@ async fn subscribers_get_old_and_new_matches_once() {
     let mut subscribers = tokio::task::JoinSet::new();
     for query in queries() {
         for (start, after) in
-            [(Start::From(1), 0), (Start::Consumer("c".into()), 2_000), (Start::From(old + 9), old + 8)]
+            [(Some(Start::From(1)), 0), (None, 2_000), (Some(Start::From(old + 9)), old + 8)]
         {
             let (subscriber, query) =
                 (Subscriber::new(&log, &query, start, Some(End::Until(last))).await, query.clone());

@@ -13,6 +13,7 @@ use crate::model::settings::{Retention, RetentionSettings};
 enum Subject<'a> {
     Type(&'a str),
     Category(&'a str),
+    OtherStreams,
 }
 
 type Lifetimes<'a> = BTreeMap<Subject<'a>, Lifetime>;
@@ -73,19 +74,19 @@ fn union_of_rules(live_rules: &[Rule], wanted_rules: &[Rule], default: Retention
     let subjects: BTreeSet<Subject<'_>> = live.keys().chain(wanted.keys()).copied().collect();
     let has_categories = subjects.iter().any(|subject| matches!(subject, Subject::Category(_)));
     let has_types = subjects.iter().any(|subject| matches!(subject, Subject::Type(_)));
+    let truncates_others = [&live, &wanted].iter().all(|rules| rules.contains_key(&Subject::OtherStreams));
     let mut safe = Lifetimes::new();
     for subject in subjects {
         // Without a rule for its type, an entry may have that of any category.
-        let falls_to_default = matches!(subject, Subject::Category(_)) || !has_categories;
-        let without_rule = match default.age_ms {
-            Some(age) if falls_to_default => Lifetime::MaxAge(Duration::from_millis(age)),
-            _ => Lifetime::Forever,
-        };
+        let has_known_fallback = !matches!(subject, Subject::Type(_)) || !has_categories;
+        let without_rule =
+            if truncates_others && has_known_fallback { Lifetime::Truncate } else { Lifetime::Forever };
         let (old, new) = (live.get(&subject).copied(), wanted.get(&subject).copied());
-        let is_safe = match new {
-            Some(new) => keeps_all_of(new, old.unwrap_or(without_rule)),
-            // Removing a rule is safe only if nothing else limits its entries.
-            None => falls_to_default && default == Retention::default(),
+        let is_safe = match (new, subject) {
+            (Some(new), _) => keeps_all_of(new, old.unwrap_or(without_rule), default),
+            // The type's entries without tags fall to the default retention.
+            (None, Subject::Type(_)) => has_known_fallback && default == Retention::default(),
+            (None, _) => !truncates_others || old == Some(Lifetime::Truncate),
         };
         let shortens = matches!(subject, Subject::Category(_)) && may_shorten_streams(old, new, has_types);
         let lifetime = if is_safe && !shortens { new } else { old };
@@ -103,6 +104,7 @@ fn union_of_rules(live_rules: &[Rule], wanted_rules: &[Rule], default: Retention
     let selector = |subject| match subject {
         Subject::Type(name) => Selector::Types(vec![name.to_owned()]),
         Subject::Category(name) => Selector::Category(name.to_owned()),
+        Subject::OtherStreams => Selector::OtherStreams,
     };
     safe.into_iter().map(|(subject, lifetime)| Rule { selector: selector(subject), lifetime }).collect()
 }
@@ -114,14 +116,18 @@ fn may_shorten_streams(old: Option<Lifetime>, new: Option<Lifetime>, has_types: 
         // `keepLast` exempts a stream from the floors of types, which outlive their rules.
         (Some(Lifetime::KeepLast(_)), _) => !matches!(new, Some(Lifetime::KeepLast(_))),
         // A stream without a rule ends when its types have expired. A category's floor also hides what a type's rule keeps.
-        (Some(_), None) | (None, Some(Lifetime::MaxAge(_))) => has_types,
+        (Some(Lifetime::Truncate), None) => false,
+        (Some(_), None) | (None | Some(Lifetime::Truncate), Some(Lifetime::MaxAge(_))) => has_types,
         _ => false,
     }
 }
 
-fn keeps_all_of(new: Lifetime, old: Lifetime) -> bool {
+fn keeps_all_of(new: Lifetime, old: Lifetime, default: Retention) -> bool {
     match (new, old) {
-        (Lifetime::Forever, _) => true,
+        (Lifetime::Forever, _) | (Lifetime::Truncate, Lifetime::Truncate) => true,
+        (Lifetime::MaxAge(new), Lifetime::Truncate) => {
+            default.age_ms.is_some_and(|old| new >= Duration::from_millis(old))
+        }
         (Lifetime::MaxAge(new), Lifetime::MaxAge(old)) | (Lifetime::MaxIdle(new), Lifetime::MaxIdle(old)) => {
             new >= old
         }
@@ -136,6 +142,7 @@ fn lifetimes(rules: &[Rule]) -> Lifetimes<'_> {
         match selector {
             Selector::Types(types) => all.extend(types.iter().map(|name| (Subject::Type(name), *lifetime))),
             Selector::Category(name) => all.extend([(Subject::Category(name), *lifetime)]),
+            Selector::OtherStreams => all.extend([(Subject::OtherStreams, *lifetime)]),
         }
     }
     all
@@ -172,9 +179,11 @@ fn fields(
         let name = match subject {
             Subject::Type(name) => format!("the rule for type {name}"),
             Subject::Category(name) => format!("the rule for category {name}"),
+            Subject::OtherStreams => "the rule for other streams".to_owned(),
         };
         let value = match lifetime {
             Lifetime::Forever => "forever".to_owned(),
+            Lifetime::Truncate => "truncate".to_owned(),
             Lifetime::MaxAge(age) => format!("maxAge {}", format_duration(age)),
             Lifetime::MaxIdle(idle) => format!("maxIdle {}", format_duration(idle)),
             Lifetime::KeepLast(count) => format!("keepLast {count}"),
@@ -198,6 +207,22 @@ fn format_duration(duration: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn truncation_is_delayed_and_its_end_is_not() {
+        let default = Retention { entries: Some(10), ..Retention::default() };
+        let rows = |lifetime| Rule { selector: Selector::Category("row".into()), lifetime };
+        let all_but_rows = vec![rows(Lifetime::Forever), Rule::TRUNCATE_OTHERS];
+        for (more, less) in [
+            (vec![], rows(Lifetime::Truncate)),
+            (vec![], Rule::TRUNCATE_OTHERS),
+            (all_but_rows, Rule::TRUNCATE_OTHERS),
+        ] {
+            let less = [less];
+            assert_eq!(union_of_rules(&more, &less, default), more);
+            assert_eq!(union_of_rules(&less, &more, default), more);
+        }
+    }
 
     #[test]
     fn a_category_keeps_its_rule_if_the_rules_for_types_could_shorten_its_streams() {

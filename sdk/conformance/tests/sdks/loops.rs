@@ -5,8 +5,8 @@ use futures::TryStreamExt;
 use std::time::Duration;
 use synod_client::testing::{Cluster, ClusterOptions};
 use synod_client::{
-    Aggregate, Client, Consistency, DecideError, Entry, NewEntry, Position, ProjectOptions, Query, Reason,
-    RequestError, Snapshot, Start, SubscribeOptions, Until,
+    Aggregate, Batch, Client, Consistency, DecideError, Entry, NewEntry, ProjectOptions, Query, ReadModel,
+    Reason, RequestError, Snapshot, Start, SubscribeOptions, Until,
 };
 
 #[derive(Clone, Debug, Default)]
@@ -53,45 +53,66 @@ async fn snapshot_is_used_only_while_it_is_valid() {
     let marked = Snapshot { state: Count(100), ..stream.fold::<Count>(None).await.unwrap() };
     stream.append("", None).await.unwrap();
     assert_eq!(stream.fold(Some(marked.clone())).await.unwrap().state.0, 101);
-    let foreign = Snapshot { log_id: "other".to_owned(), ..marked.clone() };
-    assert_eq!(stream.fold(Some(foreign)).await.unwrap().state.0, 2);
+    let (_other_cluster, other) = start().await;
+    assert_eq!(other.stream("seats").fold(Some(marked.clone())).await.unwrap().state.0, 0);
     stream.delete(None).await.unwrap();
     stream.append("", 0).await.unwrap();
     assert_eq!(stream.fold(Some(marked)).await.unwrap().state.0, 1);
 }
 
-async fn project(
-    log: &Client,
-    position: Option<Position>,
-    retained_only: bool,
-) -> Result<(Vec<u64>, Option<Position>), RequestError> {
-    let (mut indexes, mut stored) = (Vec::new(), None);
-    let consumer = Some("report".to_owned());
-    let options =
-        ProjectOptions { position, consumer, retained_only, until: Until::Tail, ..ProjectOptions::default() };
-    let apply = |entries: Vec<Entry>, position: Position| {
-        assert!(entries.len() <= 500 && entries.iter().all(|entry| entry.index <= position.index));
-        indexes.extend(entries.iter().map(|entry| entry.index));
-        stored = Some(position);
-        std::future::ready(Ok::<(), RequestError>(()))
-    };
-    log.project(Query::tags(["a"]), options, apply).await?;
-    Ok((indexes, stored))
+/// Has the indexes of its entries, and fails at the index `fails_at`.
+#[derive(Default)]
+struct Model {
+    position: String,
+    indexes: Vec<u64>,
+    fails_at: u64,
+}
+
+impl ReadModel for Model {
+    type Error = anyhow::Error;
+
+    async fn position(&mut self) -> anyhow::Result<String> {
+        Ok(self.position.clone())
+    }
+
+    async fn apply(&mut self, batch: Batch) -> anyhow::Result<bool> {
+        self.indexes.extend(batch.entries.iter().map(|entry| entry.index));
+        anyhow::ensure!(!self.indexes.contains(&self.fails_at), "failed");
+        self.position = batch.position;
+        Ok(true)
+    }
+
+    async fn reset(&mut self, _: String) -> anyhow::Result<bool> {
+        anyhow::bail!("reset")
+    }
+}
+
+async fn project(log: Client, fails_at: u64, options: ProjectOptions) -> (Vec<u64>, anyhow::Result<()>) {
+    let mut model = Model { fails_at, ..Model::default() };
+    let options = ProjectOptions { consumer: Some("report".to_owned()), ..options };
+    let result = log.project(Query::tags(["a"]), &mut model, options).await;
+    (model.indexes, result)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: sdk"]
-async fn projection_resumes_at_its_position() {
-    let (_cluster, log) = start().await;
-    log.stream("a").append_with(vec![NewEntry::new(""); 1_200], None, Default::default()).await.unwrap();
-    log.append("no match").await.unwrap();
-    let (indexes, position) = project(&log, None, false).await.unwrap();
-    assert_eq!(indexes, Vec::from_iter(1..=1_200_u64));
-    assert_eq!(log.consumers().get("report", Consistency::Linearizable).await.unwrap().index, 1_201);
+async fn projection_continues_after_a_restart_of_its_member() {
+    let (cluster, log) = start().await;
     log.stream("a").append("", None).await.unwrap();
-    assert_eq!(project(&log, position, false).await.unwrap().0, [1_202]);
-    let foreign = Position { log_id: "other".to_owned(), index: 1 };
-    assert_eq!(project(&log, Some(foreign), false).await.unwrap_err().reason, Reason::OtherLog);
+    let projection = tokio::spawn(project(log.clone(), 2, ProjectOptions::default()));
+    while !log
+        .consumers()
+        .get("report", Consistency::Linearizable)
+        .await
+        .is_ok_and(|consumer| consumer.index == 1)
+    {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    cluster.kill(0).await.unwrap();
+    cluster.restart(0).await.unwrap();
+    log.stream("a").append("", None).await.unwrap();
+    assert_eq!(projection.await.unwrap().0, [1, 2]);
+    assert_eq!(log.locks(Consistency::Linearizable).await.unwrap(), []);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -113,7 +134,8 @@ async fn last_entries_are_followed_by_new_ones() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: sdk"]
 async fn loops_start_after_retention_has_passed_a_timer() {
-    let (retention, program) = (Some("maxAge: 1d".to_owned()), synod_binary().into());
+    let (retention, program) =
+        (Some("{maxAge: 1d, rules: [{truncate: true}]}".to_owned()), synod_binary().into());
     let cluster = ClusterOptions { retention, program, ..ClusterOptions::default() }.start().await.unwrap();
     let (log, day) = (cluster.client(0).unwrap(), Duration::from_hours(24));
     let stream = log.stream("a");
@@ -134,12 +156,11 @@ async fn loops_start_after_retention_has_passed_a_timer() {
         assert_eq!(subscription.recv().await.unwrap().unwrap().index, first);
     }
 
-    let fail = |_, _| std::future::ready(Err(Box::<dyn std::error::Error>::from("applied")));
-    let error = log.project(Query::tags(["a"]), ProjectOptions::default(), fail).await.unwrap_err();
+    let error = project(log.clone(), 0, ProjectOptions::default()).await.1.unwrap_err();
     assert_eq!(error.downcast::<RequestError>().unwrap().reason, Reason::Compacted);
-    assert_eq!(project(&log, None, true).await.unwrap().0, [2, 4]);
-    let consumer = Some("report".to_owned());
-    let rebuild = ProjectOptions { consumer, retained_only: true, ..ProjectOptions::default() };
-    assert_eq!(log.project(Query::tags(["a"]), rebuild, fail).await.unwrap_err().to_string(), "applied");
+    let options = ProjectOptions { retained_only: true, until: Until::Tail, ..ProjectOptions::default() };
+    assert_eq!(project(log.clone(), 0, options.clone()).await.0, [2, 4]);
+    // A rebuild.
+    assert_eq!(project(log.clone(), 2, options).await.1.unwrap_err().to_string(), "failed");
     assert_eq!(log.consumers().get("report", Consistency::Linearizable).await.unwrap().index, 1);
 }

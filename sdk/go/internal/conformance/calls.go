@@ -19,6 +19,7 @@ import (
 func (a *adapter) table() map[string]func(call) later {
 	return map[string]func(call) later{
 		"append":                a.appendEntries,
+		"project":               unordered(project),
 		"decide":                unordered(a.decide),
 		"delete":                unordered(deleteStream),
 		"streams":               unordered(streams),

@@ -29,7 +29,7 @@ from synod._job import Job, JobInfo, JobOutcome, JobState
 from synod._listing import StreamInfo
 from synod._locks import HeldLock, Lock, LockInfo, LockToken, LockUpdate
 from synod._ordered import Appended
-from synod._projection import Position
+from synod._projection import Batch, ReadModel
 from synod._query import Condition, Query
 from synod._queue_set import QueueSet
 from synod._queues import Queue, QueueConfig, QueueInfo, QueueOptions
@@ -45,6 +45,7 @@ __all__ = [
     "Aggregate",
     "AppendOptions",
     "Appended",
+    "Batch",
     "Bounds",
     "Cancellation",
     "Change",
@@ -79,13 +80,13 @@ __all__ = [
     "NotAppendedError",
     "OutcomeUnknownError",
     "PermanentError",
-    "Position",
     "Query",
     "Queue",
     "QueueConfig",
     "QueueInfo",
     "QueueOptions",
     "QueueSet",
+    "ReadModel",
     "Reason",
     "Registered",
     "Resource",

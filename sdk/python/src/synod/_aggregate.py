@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from synod import _validate
 from synod._append_request import AppendOptions, AppendRequest, Payload
 from synod._connection import Connection
-from synod._errors import CompactedError, NotAppendedError, Reason, Resource
+from synod._errors import NotAppendedError, Reason, Resource, SynodError
 from synod._ordered import Appended
-from synod._reads import Entry
+from synod._reads import Entry, sequential
 from synod._retry import Backoff
-from synod._state import Loaded, StateReader, check_start, is_out_of_date
+from synod._state import Loaded, StateReader, check_start
 from synod.v1 import log_pb2
 
 if TYPE_CHECKING:
@@ -54,15 +54,12 @@ class Snapshot(Generic[S]):
     state: S
     #: The index of its last entry; 0 if there is none.
     version: int
-    #: The log that the version belongs to.
-    log_id: str
-    #: The index of the log at which the state was current; 0 if that was not stored.
-    through: int = 0
+    #: Where the stream was read: an opaque text, by which the log tells whether the state is still valid.
+    position: str
 
     def __post_init__(self) -> None:
         _validate.integer("version", self.version)
-        _validate.text("log_id", self.log_id)
-        _validate.integer("through", self.through)
+        _validate.text("position", self.position)
 
 
 @dataclass(frozen=True)
@@ -110,39 +107,25 @@ def initial_state(aggregate: Aggregate[S]) -> S:
     return aggregate.initial() if callable(aggregate.initial) else aggregate.initial
 
 
-def fold(
-    aggregate: Aggregate[S],
-    snapshot: Snapshot[S] | None,
-    get_log_id: Callable[[], str],
-    reader: StateReader,
-) -> Snapshot[S]:
+def fold(aggregate: Aggregate[S], snapshot: Snapshot[S] | None, reader: StateReader) -> Snapshot[S]:
     """The current state of a stream. An application's snapshot may be the only record of expired entries, so it is
     not discarded after an expiry."""
     check_arguments(aggregate, snapshot)
-    log_id = get_log_id()
-    if snapshot is not None and snapshot.log_id == log_id and snapshot.version > 0:
-        start = max(snapshot.through, snapshot.version) + 1
+    if snapshot is not None and snapshot.position and snapshot.version > 0:
         try:
-            loaded = reader.read_pages(start)
-        except CompactedError as error:
-            if not is_out_of_date(error):
+            loaded = reader.read_pages(snapshot.version + 1, snapshot.position)
+        except SynodError as error:
+            if error.reason is not Reason.OTHER_LOG and not error.metadata.get("can_reload"):
                 raise
-            can_reload = error.metadata["can_reload"]
         else:
-            check_start(start, loaded.through)
+            check_start(snapshot.version + 1, loaded.through)
             return _advance(aggregate, snapshot, loaded)
-        if not can_reload:
-            message = (
-                "the stream, or entries that the snapshot lacks, may have expired: fold without the snapshot for the "
-                "state of what remains"
-            )
-            raise CompactedError(Reason.COMPACTED, message)
-    return _advance(aggregate, Snapshot(initial_state(aggregate), 0, log_id), reader.load())
+    return _advance(aggregate, Snapshot(initial_state(aggregate), 0, ""), reader.load())
 
 
 def _advance(aggregate: Aggregate[S], old: Snapshot[S], loaded: Loaded) -> Snapshot[S]:
     version = loaded.entries[-1].index if loaded.entries else old.version
-    return Snapshot(reduce(aggregate.evolve, loaded.entries, old.state), version, old.log_id, loaded.through)
+    return Snapshot(reduce(aggregate.evolve, loaded.entries, old.state), version, loaded.position)
 
 
 class Attempts(Generic[S]):
@@ -160,11 +143,11 @@ class Attempts(Generic[S]):
         self._options = options
         self._decide, self.deadline, self._backoff = decide, time.monotonic() + timeout, Backoff(0.002, 0.2)
 
-    def first_result(self, connection: Connection, tag: str, through: int) -> Appended | None:
-        """The append that has used the command's key. The lookup includes the index `through` of the load, so the command
+    def first_result(self, connection: Connection, tag: str) -> Appended | None:
+        """The append that has used the command's key. The lookup includes all that the client has read, so the command
         is never decided on a state that has its own entries."""
         timeout = self._options.get("timeout")
-        request = log_pb2.LookupKeyRequest(key=self.key, stream=tag, consistency={"sequential": {"at_least": through}})
+        request = log_pb2.LookupKeyRequest(key=self.key, stream=tag, consistency=sequential(connection.seen))
         response = connection.request(connection.log.LookupKey, request, timeout)
         if not response.HasField("appended"):
             return None

@@ -7,13 +7,11 @@ import os
 import threading
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import closing
 from dataclasses import dataclass
-from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from synod import _reads, _subscription, _validate
-from synod._aggregate import Aggregate, Attempts, Change, Decision, S, Snapshot, check_synchronous, fold
+from synod._aggregate import Aggregate, Attempts, Change, Decision, S, Snapshot, fold
 from synod._append_request import AppendOptions, AppendRequest, Payload, StreamAppendOptions, stream_options, tombstone
 from synod._appends import Appender, AppendFuture
 from synod._batcher import Batcher
@@ -25,7 +23,7 @@ from synod._endpoint import Endpoint, Target
 from synod._listing import StreamInfo, list_streams, list_types
 from synod._locks import Lock, LockInfo, LockUpdate, list_locks, watch_locks
 from synod._ordered import Appended
-from synod._projection import Position, Projection, validate_position
+from synod._projection import Projection, ReadModel, request_of
 from synod._query import Query
 from synod._queue_set import QueueSet
 from synod._queues import Queue, QueueInfo, list_queues
@@ -179,8 +177,8 @@ class Client:
         set. With `raw` it returns the entries as they were appended, also those of deleted streams, and raises
         CompactedError if any was removed; a remote client needs the permission "raw".
 
-        With `state` it leaves out tombstones and expired entries, as `load` does, and raises CompactedError if one of the
-        query's streams ends or is redacted between two pages."""
+        With `state` it leaves out tombstones and expired entries, as `load` does, and all pages show the state at the
+        first one. It raises CompactedError if the log has removed a part of that state before you read it."""
         return _reads.read(
             self._connection,
             start,
@@ -220,8 +218,8 @@ class Client:
         timeout: float | None = None,
     ) -> list[StreamInfo]:
         """The streams that have entries, in the byte order of their names: all, or those of a `category` such as "order".
-        To continue a list that has reached `limit`, pass its last name as `after`. `timeout` applies to each page, and a
-        long list is not one view of the log."""
+        To continue a list that has reached `limit`, pass its last name as `after`. `timeout` applies to each page, and
+        all pages show the log at one index."""
         return list_streams(self._connection, category, after, limit, consistency, timeout)
 
     def types(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> list[str]:
@@ -277,7 +275,6 @@ class Client:
         query: Query | None = None,
         retained_only: bool = False,
         raw: bool = False,
-        notices: bool = False,
         require_leader: bool = False,
         consumer: str | None = None,
         until: Until | None = None,
@@ -290,14 +287,14 @@ class Client:
         With `query` it delivers only matching entries. It reconnects without a limit, or fails after `give_up_after`
         seconds without a connection. `retained_only` and `raw` are as in `read`.
 
-        From an index after 1, it raises CompactedError if a later match or tombstone may have been removed. With `notices`
-        it also delivers the redaction markers of the query's streams, and for only types the tombstones of all streams.
+        From an index after 1, it raises CompactedError if a later match or tombstone may have been removed. To keep a copy
+        of the entries, use `project`, which also reports redactions.
 
         With `require_leader`, a member that is cut off from the leader counts as disconnected: see
         `Subscription.stale`. Otherwise it looks like a log without new entries."""
         timeout = self._connection.timeout(timeout)
         cursor = _subscription.cursor_of(
-            start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw, notices=notices
+            start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw
         )
         if _validate.flag("require_leader", require_leader):
             cursor.request.require_leader = True
@@ -309,63 +306,23 @@ class Client:
     def project(
         self,
         query: Query,
-        apply: Callable[[list[Entry], Position], object],
+        model: ReadModel,
         *,
-        position: tuple[str, int] | None = None,
-        reset: Callable[[], object] | None = None,
-        redaction_markers: bool = False,
         consumer: str | None = None,
         retained_only: bool = False,
         until: Until | None = None,
         stop: threading.Event | None = None,
     ) -> None:
-        """Calls `apply` with the matches of `query` after `position`, in batches of at most 500, and with the position after
-        each batch. Store both in one transaction. A batch is empty if only the position has moved.
+        """Keeps a read model up to date with the matches of `query`, in batches of whole appends: see `ReadModel`.
 
-        It registers and advances `consumer`, so that the log keeps entries and tombstones until the projection has them.
-        `retained_only` is as in `read`.
+        With `consumer` it first waits for the lock of that name, so any number of processes can call it, and one writes.
+        It registers and advances the consumer, so that the log keeps entries until the model has them. A remote client
+        then needs the permissions "consume" and "lock". `retained_only` is as in `read`.
 
-        A projection is out of date if it has missed a removal, or gets a redaction marker. It is then rebuilt after a call of
-        `reset`, which must delete its data and its position; without `reset`, it raises CompactedError. Set
-        `redaction_markers` if `apply` handles the markers itself.
-
-        It returns at `until`, or about a second after `stop` is set. Once it has started, it waits out outages. It raises the
-        error of `apply` or of the subscription. After OTHER_LOG or COMPACTED, rebuild the projection: empty it, and pass no
-        position, which also moves the consumer back."""
-        check_synchronous("apply", apply)
-        if reset is not None:
-            check_synchronous("reset", reset)
-        if stop is not None and not isinstance(stop, threading.Event):
-            raise _validate.wrong_type("stop", "a threading.Event", stop)
-        projection = self._open_projection(
-            query, position, consumer, retained_only, until, reset is not None, redaction_markers
-        )
-        with closing(projection):
-            while not projection.has_ended and not (stop and stop.is_set()):
-                if (entries := projection.next_batch()) is not None:
-                    _check_finished("apply", apply(entries, projection.position))
-                if projection.must_reset and reset is not None:
-                    _check_finished("reset", reset())
-                projection.advance_consumer()
-
-    def _open_projection(
-        self,
-        query: Query,
-        position: tuple[str, int] | None,
-        consumer: str | None,
-        retained_only: bool,
-        until: Until | None,
-        can_reset: bool,
-        redaction_markers: bool,
-    ) -> Projection:
-        if not isinstance(query, Query):
-            raise _validate.wrong_type("query", "a Query", query)
-        _validate.flag("redaction_markers", redaction_markers)
-        start = validate_position(position, self.log_id, self._connection.continues, self.tail)
-        subscribe = partial(self.subscribe, query=query, retained_only=retained_only, notices=True, until=until)
-        return Projection(
-            subscribe, start, self.consumers, consumer, can_reset=can_reset, redaction_markers=redaction_markers
-        )
+        It returns at `until`, or about a second after `stop` is set. Once it has started, it waits out outages. It raises
+        the errors of the model, OTHER_LOG after a restore, and CompactedError if the model cannot be brought up to date."""
+        request = request_of(query, consumer, retained_only, until)
+        run_blocking(Projection(self._connection, Runtime(), request, model, stop).run())
 
     def watch_role(self, *, timeout: float | None = None) -> Stream[Leadership]:
         """Whether this member leads, now and at each change: for work that only one replica should do. Returns when the
@@ -457,7 +414,7 @@ class EventStream:
 
         It fails as `load` does, and with CompactedError if the stream, or entries that the snapshot lacks, may have expired."""
         reader = StateReader(self._client._batcher, self.query, "linearizable", timeout)
-        return fold(aggregate, snapshot, lambda: self._client.log_id(timeout=timeout), reader)
+        return fold(aggregate, snapshot, reader)
 
     def decide(
         self,
@@ -509,11 +466,6 @@ class EventStream:
     def subscribe(self, start: Start | None = None, **options: Any) -> Subscription:
         """`Client.subscribe` for this stream."""
         return self._client.subscribe(start, query=self.query, **options)
-
-
-def _check_finished(name: str, result: object) -> None:
-    if inspect.isawaitable(result) or inspect.isgenerator(result):
-        raise TypeError(f"{name} returned before it did its work: it must be synchronous")
 
 
 def _result(future: Future[Appended]) -> Appended:

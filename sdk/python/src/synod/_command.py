@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import time
 from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import Future, wait
@@ -30,7 +31,7 @@ _INLINE_ENTRIES = 1_024
 
 
 class Runtime:
-    """How a command waits. This one blocks the thread, and so never suspends."""
+    """How a command or a projection waits. This one blocks the thread, and so never suspends."""
 
     async def call(self, work: Callable[[], T]) -> T:
         """Runs a blocking function."""
@@ -39,6 +40,12 @@ class Runtime:
     async def wait(self, future: Future[Any], timeout: float) -> None:
         """Waits until the future is done, or the timeout has passed."""
         wait([future], timeout)
+
+    async def finish(self, name: str, result: object) -> object:
+        """Completes a call of the application's function `name`, which has returned `result`."""
+        if inspect.isawaitable(result) or inspect.isgenerator(result):
+            raise TypeError(f"{name} returned before it did its work: it must be synchronous")
+        return result
 
     async def load(self, reader: StateReader, tag: str) -> Loaded:
         """Loads a whole stream."""
@@ -120,14 +127,14 @@ class Command(Generic[S]):
     async def _run_with_cache(self) -> Decision[S]:
         cache = self._context.cache
         self._known, is_trusted, self._should_keep = cache.take(self._tag)
-        was_cached, version = bool(self._known.position), self._known.version
+        was_cached, version = self._known.is_cacheable, self._known.version
         # A command with a key must not be decided if the key was used, which only a read can tell.
         if is_trusted and self._attempts.key is None and (decision := await self._speculate()):
             cache.record(was_current=True)
             return decision
         current = await self._reload(None)
         if was_cached:
-            cache.record(was_current=bool(self._known.position) and version == current.version and not self._was_stale)
+            cache.record(was_current=self._known.is_cacheable and version == current.version and not self._was_stale)
         return await self._decide(current, self._reload)
 
     async def _speculate(self) -> Decision[S] | None:
@@ -154,7 +161,7 @@ class Command(Generic[S]):
     ) -> Decision[S]:
         attempts, runtime = self._attempts, self._runtime
         while True:
-            lookup = partial(attempts.first_result, self._connection, self._tag, current.through)
+            lookup = partial(attempts.first_result, self._connection, self._tag)
             if attempts.key and (first := await runtime.call(lookup)):
                 return Decision(current, first)
             entries, options = attempts.decide(current.state)
@@ -166,15 +173,14 @@ class Command(Generic[S]):
                 if delay := attempts.delay(error):
                     await runtime.wait(Future(), delay)
             # The position may have been the cause, and a state that was just read needs none.
-            self._should_keep, self._known.position = False, ""
+            self._should_keep = self._known.is_cacheable = False
             current = await reload(current)
 
     def _reader(self) -> StateReader:
         return StateReader(self._context.batcher, Query(tags=[self._tag]), "linearizable", self._attempts.timeout)
 
     async def _continue_snapshot(self, snapshot: Snapshot[S]) -> Snapshot[S]:
-        log_id = partial(self._connection.retry, self._connection.bound_log_id, self._attempts.timeout)
-        return await self._runtime.call(partial(fold, self._aggregate, snapshot, log_id, self._reader()))
+        return await self._runtime.call(partial(fold, self._aggregate, snapshot, self._reader()))
 
     async def _reload(self, previous: Snapshot[S] | None) -> Snapshot[S]:
         """The current state, by a linearizable read. `previous` is that of the known entries."""
@@ -184,27 +190,26 @@ class Command(Generic[S]):
             self._known = old
             return await self._fold(previous, kept if previous else 0)
         loaded = await self._runtime.load(reader, self._tag)
-        self._known = StreamCopy(loaded.entries, loaded.through, loaded.position)
+        self._known = StreamCopy(loaded.entries, loaded.through, loaded.position, loaded.is_cacheable)
         return await self._fold(None, 0)
 
     async def _fold(self, previous: Snapshot[S] | None, position: int) -> Snapshot[S]:
         """Applies the known entries from a position on."""
         known, state = self._known, previous.state if previous else initial_state(self._aggregate)
-        is_shared = known.headers or (self._should_keep and known.position)
+        is_shared = known.headers or (self._should_keep and known.is_cacheable)
         entries = (known.lend() if is_shared else known.entries)[position:]
 
         def evolve() -> S:
             return reduce(self._aggregate.evolve, entries, state)
 
         result = evolve() if len(entries) <= _INLINE_ENTRIES else await self._runtime.call(evolve)
-        # The read of the entries has bound the client to its log.
-        return Snapshot(result, known.version, self._connection.log_id or "", known.through)
+        return Snapshot(result, known.version, known.position)
 
     def _request(self, current: Snapshot[S], entries: Sequence[Payload], options: AppendOptions) -> AppendRequest:
         request = AppendRequest("decide", entries, stream_options(self._tag, {**options, "expected": current.version}))
         # A position needs the stream's version as the only condition.
         self._should_keep = self._should_keep and not options.get("conditions")
-        if self._should_keep:
+        if self._should_keep and self._known.is_cacheable:
             request.fields["conditions"][0].position = self._known.position
         return request
 
@@ -232,9 +237,9 @@ def _extend(copy: StreamCopy, reader: StateReader) -> bool:
         if error.reason in (Reason.COMPACTED, Reason.BEYOND_TAIL):
             return False
         raise
-    # A copy without a position was read during this call, so only a reset invalidates it.
-    if (copy.position and not later.position) or later.through < copy.through:
+    # A copy that is not cacheable was read during this call, so only a reset invalidates it.
+    if (copy.is_cacheable and not later.is_cacheable) or later.through < copy.through:
         return False
     copy.entries += later.entries
-    copy.through = later.through
+    copy.through, copy.position = later.through, later.position
     return True

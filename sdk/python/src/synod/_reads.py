@@ -70,7 +70,7 @@ class Entry:
     due_time: datetime | None = None
     #: The log has appended it for itself. Only raw reads, and queries for its type, return it.
     system: bool = False
-    #: It reports that an erasure has redacted earlier entries of the stream in `tags`: see `notices` of `Client.subscribe`.
+    #: It reports that an erasure has redacted earlier entries of the stream in `tags`. Only raw reads return it.
     redaction_marker: bool = False
 
     @property

@@ -13,8 +13,8 @@ from synod._query import Query, encode_query
 from synod._reads import Consistency, Entry
 from synod.v1 import log_pb2
 
-#: How often a read begins before it gives up on streams that keep changing.
-_MAX_ATTEMPTS = 8
+#: A read begins again once, if the log has removed a part of the state that its first page showed.
+_MAX_ATTEMPTS = 2
 
 
 class Loaded(NamedTuple):
@@ -25,8 +25,9 @@ class Loaded(NamedTuple):
     through: int = 0
     #: The lowest index from which the query can be read.
     first_index: int = 1
-    #: The position of the last page if the entries may be cached, or else empty.
+    #: The position of the last page.
     position: str = ""
+    is_cacheable: bool = False
 
 
 def is_out_of_date(error: CompactedError) -> bool:
@@ -61,7 +62,7 @@ class StateReader:
             connection.observe(page.last_index)
             entries += _reads.decode(connection, page.entries, start, allows_gaps=True)
             if not page.more:
-                return Loaded(entries, page.through, page.first_index, page.position if page.cacheable else "")
+                return Loaded(entries, page.through, page.first_index, page.position, page.cacheable)
             start, request.position = page.next, page.position
             request.consistency.CopyFrom(_reads.sequential(page.last_index))
             page = None

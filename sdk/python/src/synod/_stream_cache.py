@@ -25,8 +25,10 @@ class StreamCopy:
 
     entries: list[Entry] = field(default_factory=list)
     through: int = 0
-    #: The position of its read. It is empty if that was not cacheable: the copy must not outlive the call then.
+    #: The position of its last read.
     position: str = ""
+    #: Whether the copy may outlive the call.
+    is_cacheable: bool = False
     size: int = _ENTRY_OVERHEAD
     #: The headers of each entry that `size` includes. They are the only part that the application can change.
     headers: list[dict[str, str]] = field(default_factory=list)
@@ -77,8 +79,8 @@ class StreamCache:
         return copy
 
     def put(self, tag: str, copy: StreamCopy) -> None:
-        """Remembers a copy, if it has a position."""
-        if not copy.position:
+        """Remembers a copy, if it is cacheable."""
+        if not copy.is_cacheable:
             return
         copy.record_new_entries()
         # One stream must not evict all others.

@@ -75,18 +75,12 @@ def cursor_of(
     *,
     retained_only: bool = False,
     raw: bool = False,
-    notices: bool = False,
 ) -> Cursor:
     """Validates the options of a subscription."""
     request = _request(start, consumer)
     request.retained_only = _validate.flag("retained_only", retained_only)
-    if _validate.flag("notices", notices):
-        request.mode = log_pb2.READ_MODE_CHANGES
     if _validate.flag("raw", raw):
         request.mode = log_pb2.READ_MODE_RAW
-    if notices and until == "tail":
-        # Only the member knows whether markers are still to be appended.
-        request.tail.SetInParent()
     if query is not None:
         request.query.CopyFrom(encode_query("query", query))
     if isinstance(until, str) and until != "tail":
@@ -209,7 +203,7 @@ def start_with_last(connection: Connection, cursor: Cursor, count: int, timeout:
 def follow(link: Link, cursor: Cursor, timeout: float) -> Source[Entry]:
     """Yields a page for each message."""
     connection = link.connection
-    if cursor.ends_at_tail and not cursor.request.HasField("tail"):
+    if cursor.ends_at_tail:
         # As an index, the end stays the same after a reconnect.
         with link.scope.entered():
             cursor.request.until = _reads.bounds(connection, "linearizable", timeout).last_index

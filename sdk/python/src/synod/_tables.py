@@ -11,6 +11,7 @@ from synod import _validate
 from synod._append_request import AppendOptions, Payload, StreamAppendOptions, stream_options, tombstone
 from synod._connection import Connection
 from synod._errors import CompactedError
+from synod._listing import list_pages
 from synod._ordered import Appended
 from synod._reads import Consistency, consistency_of, decode_time
 from synod._stream import Link, Page, Source, Stream
@@ -19,9 +20,6 @@ from synod.v1 import tables_pb2
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
-
-#: Maximum number of rows in a page.
-_PAGE_ROWS = 1_000
 
 
 @dataclass(frozen=True)
@@ -67,7 +65,7 @@ class TableUpdate:
 
 class Table:
     """A key-value view of a category: the row K of the table T is the last entry of the stream "T:K". Give the category a
-    retention rule with `keepLast: 1`, so that old values are removed and current ones never expire."""
+    retention rule with `keepLast: 1`, so that old values are removed."""
 
     def __init__(self, connection: Connection, append: Callable[..., Appended], name: str) -> None:
         if not _validate.text("name", name) or ":" in name:
@@ -124,23 +122,17 @@ class Table:
         timeout: float | None = None,
     ) -> Sequence[Row]:
         """The rows whose keys begin with `prefix` and follow `after`, in byte order. `timeout` applies to each page, and
-        a long list is not one view of the log."""
+        all pages show the table at one index."""
         request = tables_pb2.ListRowsRequest(
             table=self.name,
             prefix=_validate.text("prefix", prefix),
             after=_validate.text("after", after),
             consistency=consistency_of(consistency, self._connection),
         )
-        _validate.optional_integer("limit", limit)
         rows: list[Row] = []
-        while limit is None or len(rows) < limit:
-            request.limit = _PAGE_ROWS if limit is None else min(limit - len(rows), _PAGE_ROWS)
-            page = self._connection.request(self._connection.tables.ListRows, request, timeout)
+        for page in list_pages(self._connection, self._connection.tables.ListRows, request, "rows", limit, timeout):
             self._connection.observe(page.through)
             rows += map(_row, page.rows)
-            if not page.next:
-                break
-            request.after = page.next
         return rows
 
 
@@ -165,7 +157,7 @@ def _updates(link: Link, request: tables_pb2.WatchTableRequest, has_copy: bool) 
                     has_copy, was_stale = True, False
                     yield Page([update])
     except CompactedError:
-        # Before any message, it means that the table has no retention rule.
+        # Before any message, it means that the log has lost rows, which another attempt cannot change.
         if not is_accepted:
             raise
 

@@ -20,7 +20,7 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import closing, suppress
+from contextlib import suppress
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec, TypeVar
 
@@ -40,7 +40,7 @@ from synod._errors import closed
 from synod._job import Job
 from synod._locks import HeldLock, Lock, LockInfo, LockToken, LockUpdate
 from synod._ordered import Appended
-from synod._projection import Position
+from synod._projection import Projection, ReadModel, request_of
 from synod._query import Query
 from synod._queue_set import QueueSet
 from synod._queues import Queue
@@ -188,6 +188,9 @@ class _LoopRuntime(Runtime):
         woken, wake = _waker()
         future.add_done_callback(wake)
         await _wait_at_most(woken, wake, timeout)
+
+    async def finish(self, name: str, result: object) -> object:
+        return await (result if inspect.isawaitable(result) else super().finish(name, result))
 
     async def appended(self, future: AppendFuture) -> Appended:
         return await _appended(future)
@@ -669,7 +672,6 @@ class AsyncClient(_Wrapper[Client]):
         query: Query | None = None,
         retained_only: bool = False,
         raw: bool = False,
-        notices: bool = False,
         require_leader: bool = False,
         consumer: str | None = None,
         until: Until | None = None,
@@ -680,14 +682,14 @@ class AsyncClient(_Wrapper[Client]):
         timeout = self._connection.timeout(timeout)
         deadline = deadline_of(timeout)
         cursor = _subscription.cursor_of(
-            start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw, notices=notices
+            start, consumer, query, until, give_up_after, retained_only=retained_only, raw=raw
         )
         if isinstance(start, Last):
             seek = functools.partial(_subscription.start_with_last, self._connection, cursor, start.count, timeout)
             await _in_thread(self._connection, seek)
         if _validate.flag("require_leader", require_leader):
             cursor.request.require_leader = True
-        if not notices and cursor.ends_at_tail:
+        if cursor.ends_at_tail:
             cursor.request.until = await self.tail(timeout=timeout)
         subscription = TaskSubscription(self._connection, self._channels, cursor)
         return await AsyncSubscription(subscription)._open(time_left(deadline))
@@ -695,32 +697,16 @@ class AsyncClient(_Wrapper[Client]):
     async def project(
         self,
         query: Query,
-        apply: Callable[[list[Entry], Position], object],
+        model: ReadModel,
         *,
-        position: tuple[str, int] | None = None,
-        reset: Callable[[], object] | None = None,
-        redaction_markers: bool = False,
         consumer: str | None = None,
         retained_only: bool = False,
         until: Until | None = None,
     ) -> None:
-        """See `synod.Client.project`. `apply` and `reset` run on the event loop, and may be async. Cancel the task
-        to stop."""
-        if not callable(apply):
-            raise _validate.wrong_type("apply", "a function", apply)
-        if reset is not None and not callable(reset):
-            raise _validate.wrong_type("reset", "a function", reset)
-        projection = await _awaited(Client._open_projection)(
-            self, query, position, consumer, retained_only, until, reset is not None, redaction_markers
-        )
-        with closing(projection):
-            while not projection.has_ended:
-                entries = await _in_thread(self._connection, projection.next_batch)
-                if entries is not None and inspect.isawaitable(result := apply(entries, projection.position)):
-                    await result
-                if projection.must_reset and reset is not None and inspect.isawaitable(result := reset()):
-                    await result
-                await _in_thread(self._connection, projection.advance_consumer)
+        """See `synod.Client.project`. The model's methods run on the event loop, and may be async. Cancel the task to
+        stop."""
+        request = request_of(query, consumer, retained_only, until)
+        await Projection(self._connection, _LoopRuntime(self._connection), request, model).run()
 
     async def watch_role(self, *, timeout: float | None = None) -> AsyncStream[Leadership]:
         """See `synod.Client.watch_role`."""

@@ -19,7 +19,7 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections import Counter, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future
 from contextlib import contextmanager, suppress
 from datetime import datetime, timedelta
@@ -31,7 +31,6 @@ from synod._append_request import AppendOptions, Payload, encode_entry
 from synod._client import Client
 from synod._errors import CompactedError, OutcomeUnknownError, Reason, Resource, SynodError, closed
 from synod._ordered import Appended
-from synod._projection import validate_position
 from synod._query import Query, encode_query, matches
 from synod._reads import Entry
 from synod._retry import Backoff
@@ -425,8 +424,7 @@ class Replica(Generic[M]):
 
     def _subscribe(self, timeout: float | None) -> Subscription:
         # Every replica must apply the same entries, whenever it reads them.
-        notices = self._query is not None
-        return self._log.subscribe(self._applied + 1, query=self._query, raw=True, notices=notices, timeout=timeout)
+        return self._log.subscribe(self._applied + 1, query=self._query, raw=True, timeout=timeout)
 
     def _resume_from_position(self, timeout: float) -> Subscription | None:
         """None if the machine has no position, or the log no longer has the entries after it."""
@@ -600,7 +598,7 @@ def _validate_machine(log: Client, machine: Machine) -> None:
 def _check_position(log: Client, position: tuple[str, int], applied_time: datetime | None, timeout: float) -> int:
     """Returns the position's index if the machine's state was built from this log."""
     log_id, tail = partial(log.log_id, timeout=timeout), partial(log.tail, timeout=timeout)
-    index = validate_position(position, log_id, log._connection.continues, tail).index
+    index = _index_of(position, log_id, log._connection.continues, tail)
     if index == 0 or applied_time is None:
         return index
     # Times never decrease along a log. A later time at or before the position was therefore appended after a rollback.
@@ -619,3 +617,21 @@ def _trimmed() -> CompactedError:
         "replica a query that a retention rule keeps; otherwise restore a backup, or save a checkpoint"
     )
     return CompactedError(Reason.COMPACTED, message)
+
+
+def _index_of(
+    position: tuple[str, int], get_log_id: Callable[[], str], continues: Callable[[str], bool], tail: Callable[..., int]
+) -> int:
+    """The index of a stored position. Raises OTHER_LOG unless it belongs to this log."""
+    if not (isinstance(position, Sequence) and len(position) == 2):
+        raise _validate.wrong_type("position", "a log id and an index", position)
+    index = _validate.integer("the index of position", position[1])
+    if position[0] != get_log_id() and not continues(position[0]):
+        raise SynodError(Reason.OTHER_LOG, "the position belongs to another log: rebuild your copy, without a position")
+    # The first read needs no leader. The second tells a member that lags from a log that has lost entries.
+    if index > 0 and tail(consistency="sequential") < index and tail() < index:
+        raise SynodError(
+            Reason.OTHER_LOG,
+            "the position is beyond the end of the log, which was rolled back: rebuild your copy, without a position",
+        )
+    return index

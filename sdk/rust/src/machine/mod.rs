@@ -2,6 +2,7 @@
 //! replica applies the same commands in the same order.
 
 mod error;
+pub(crate) mod position;
 mod proposals;
 mod tasks;
 

@@ -90,12 +90,7 @@ async fn restore<M: Machine>(shared: &Shared<M>) -> Result<u64, ReplicaError> {
 
 async fn subscribe<M: Machine>(log: &Client, shared: &Shared<M>) -> Result<Subscription, RequestError> {
     // Every replica must apply the same entries, whenever it reads them.
-    let raw = crate::SubscribeOptions {
-        raw: true,
-        notices: shared.query.is_some(),
-        query: shared.query.clone(),
-        ..Default::default()
-    };
+    let raw = crate::SubscribeOptions { raw: true, query: shared.query.clone(), ..Default::default() };
     let applied = *shared.applied.borrow();
     log.subscribe_with(applied.saturating_add(1), raw).await
 }

@@ -131,7 +131,7 @@ pub struct Entry {
     pub redacted: bool,
     /// Whether the log has appended it for itself. Only raw reads, and queries for its type, return it.
     pub system: bool,
-    /// Whether it reports that an erasure has redacted earlier entries of the stream in `tags`. See [`SubscribeOptions::notices`].
+    /// Whether it reports that an erasure has redacted earlier entries of the stream in `tags`. Only raw reads return it.
     pub redaction_marker: bool,
     /// No queue delivers it before this time; `None` if it was appended without a delay or due time.
     pub due_time: Option<SystemTime>,

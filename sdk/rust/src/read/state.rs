@@ -5,8 +5,8 @@ use crate::error::RequestError;
 use crate::{Client, Query};
 use synod_proto::v1::{ReadRequest, Reason, Resource};
 
-/// How often a read begins before it gives up on streams that keep changing.
-const MAX_ATTEMPTS: usize = 8;
+/// A read begins again once, if the log has removed a part of the state that its first page showed.
+const MAX_ATTEMPTS: usize = 2;
 
 /// The matches of a query from some index on.
 pub(crate) struct Loaded {
@@ -15,8 +15,9 @@ pub(crate) struct Loaded {
     pub(crate) through: u64,
     /// The lowest index from which the query can be read.
     pub(crate) first_index: u64,
-    /// The position of the last page if the entries may be cached, or else empty.
+    /// The position of the last page.
     pub(crate) position: String,
+    pub(crate) is_cacheable: bool,
 }
 
 fn changed_during_read() -> RequestError {
@@ -50,8 +51,13 @@ pub(crate) async fn read_pages(
             entries.push(entry);
         }
         if !page.more {
-            let position = if page.cacheable { page.position } else { String::new() };
-            return Ok(Loaded { entries, through: page.through, first_index: page.first_index, position });
+            return Ok(Loaded {
+                entries,
+                through: page.through,
+                first_index: page.first_index,
+                position: page.position,
+                is_cacheable: page.cacheable,
+            });
         }
         if page.next <= from {
             return Err(RequestError::local(

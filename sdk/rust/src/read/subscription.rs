@@ -77,9 +77,6 @@ pub struct SubscribeOptions {
     pub retained_only: bool,
     /// As [`crate::ReadOptions::raw`]. It also returns each tombstone that may change a match.
     pub raw: bool,
-    /// Also returns the [redaction markers](Entry::redaction_marker) of the query's streams, and for an item of only types the
-    /// tombstones and markers of all streams. [`Until::Tail`] then waits for the markers of earlier erasures.
-    pub notices: bool,
     /// Treats a member that is cut off from the leader as disconnected: see [`Subscription::is_stale`] and `give_up_after`.
     /// Otherwise such a member looks like a log without new entries.
     pub require_leader: bool,
@@ -209,7 +206,7 @@ impl Subscriber {
         }
     }
 
-    fn accept(&mut self, SubscribeResponse { entries, through, event, position }: SubscribeResponse) {
+    fn accept(&mut self, SubscribeResponse { entries, through, event, position, .. }: SubscribeResponse) {
         // After a reconnection, it tells the member which removals had preceded the subscription.
         self.request.position = position;
         self.backoff.reset();
@@ -322,37 +319,35 @@ async fn first_request(
 ) -> Result<SubscribeRequest, RequestError> {
     use subscribe_request::{End, Start as Wire};
     let query = query::filter(options.query.clone())?;
-    let mut position = String::new();
+    let (mut position, mut consumer) = (String::new(), String::new());
     let start = match start {
         Start::Index(0) => return Err(RequestError::invalid_argument("start is 0, but indexes begin at 1")),
-        Start::Index(index) => Wire::From(index),
+        Start::Index(index) => Some(Wire::From(index)),
         Start::Last(count) => {
             let (index, tail) = index_of_last(client, count, options).await?;
             position = tail;
-            Wire::From(index)
+            Some(Wire::From(index))
         }
-        Start::First => Wire::FirstRetained(v1::FirstRetained {}),
-        Start::Now => Wire::Now(v1::Now {}),
-        Start::Consumer(name) => Wire::Consumer(name),
-        Start::Time(time) => Wire::Time(synod_proto::timestamp(micros_since_epoch(time))),
+        Start::First => Some(Wire::FirstRetained(v1::FirstRetained {})),
+        Start::Now => Some(Wire::Now(v1::Now {})),
+        Start::Consumer(name) => {
+            consumer = name;
+            None
+        }
+        Start::Time(time) => Some(Wire::Time(synod_proto::timestamp(micros_since_epoch(time)))),
     };
-    let SubscribeOptions { until, retained_only, raw, notices, require_leader, .. } = *options;
+    let SubscribeOptions { until, retained_only, raw, require_leader, .. } = *options;
     let end = match until {
         Until::Never => None,
         Until::Index(index) => Some(End::Until(index)),
-        // Only the member knows whether markers are still to be appended.
-        Until::Tail if notices => Some(End::Tail(v1::AtTail {})),
         Until::Tail => {
             Some(End::Until(tail(&client.channels.requests, client.timeout, None).await?.last_index))
         }
     };
-    let mode = match (raw, notices) {
-        (true, _) => v1::ReadMode::Raw,
-        (false, true) => v1::ReadMode::Changes,
-        (false, false) => v1::ReadMode::Events,
-    };
+    let mode = if raw { v1::ReadMode::Raw } else { v1::ReadMode::Events };
     Ok(SubscribeRequest {
-        start: Some(start),
+        start,
+        consumer,
         query,
         end,
         retained_only,

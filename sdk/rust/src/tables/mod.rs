@@ -11,7 +11,7 @@ use crate::{AppendError, Client, Consistency, EventStream, NewEntry, RequestErro
 use batch::service;
 use bytes::Bytes;
 use futures::stream::BoxStream;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::SystemTime;
 use synod_proto::v1::{self, GetRowsRequest, ListRowsRequest, Reason, WatchTableRequest, WatchTableResponse};
 
@@ -37,11 +37,9 @@ impl Row {
     }
 }
 
-/// What keeps a copy of a table up to date.
+/// A change of one row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TableEvent {
-    /// All rows, ordered by key, which replace the copy. It comes first, and again if deletions were purged unseen.
-    Snapshot(Vec<Row>),
+pub enum RowChange {
     /// A row was put.
     Put(Row),
     /// A row was deleted. The copy may not have it.
@@ -51,6 +49,25 @@ pub enum TableEvent {
         /// The index of its tombstone.
         version: u64,
     },
+}
+
+impl RowChange {
+    fn from_wire(row: v1::Row) -> RowChange {
+        if row.deleted {
+            RowChange::Delete { key: row.key, version: row.version }
+        } else {
+            RowChange::Put(Row::from_wire(row))
+        }
+    }
+}
+
+/// What keeps a copy of a table up to date.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TableEvent {
+    /// All rows, ordered by key, which replace the copy. It comes first, and again if deletions were purged unseen.
+    Snapshot(Vec<Row>),
+    /// The changes of one or more whole appends, in order. Apply them together.
+    Changes(Vec<RowChange>),
     /// The member is unreachable or cut off from the leader, so the copy may be out of date. The watch keeps trying.
     Stale,
     /// The watch works again after [`TableEvent::Stale`]. What it has missed follows.
@@ -59,8 +76,7 @@ pub enum TableEvent {
 
 /// A table. The row with the key `K` in the table `T` is the last entry of the stream `T:K`.
 ///
-/// Give the category a retention rule with `keepLast: 1`. Without a rule, reads fail with `Reason::Compacted` once the default
-/// retention has removed entries.
+/// Give the category a retention rule with `keepLast: 1`, so that old values are removed.
 #[derive(Clone, Debug)]
 pub struct Table {
     client: Client,
@@ -146,25 +162,33 @@ impl Table {
         Ok(found.rows.pop().filter(|row| row.version > 0).map(Row::from_wire))
     }
 
-    /// Returns the rows whose keys begin with `prefix`, in byte order. Each page of 1,000 is a read of its own; the first
-    /// event of [`Table::watch`] is a consistent copy.
+    /// Returns the rows whose keys begin with `prefix`, in byte order. All its pages show the table at one index.
     ///
     /// # Errors
     /// As [`Table::get`].
     pub async fn list(&self, prefix: &str) -> Result<Vec<Row>, RequestError> {
         self.check(None).map_err(RequestError::invalid_argument)?;
+        match self.list_pages(prefix).await {
+            // The log has removed a part of the state that the first page showed.
+            Err(RequestError { reason: Reason::Compacted, .. }) => self.list_pages(prefix).await,
+            result => result,
+        }
+    }
+
+    async fn list_pages(&self, prefix: &str) -> Result<Vec<Row>, RequestError> {
         let send = |request| async { service(&self.client.channels.requests).list_rows(request).await };
-        let (mut rows, mut after) = (Vec::new(), String::new());
+        let (mut rows, mut after, mut position) = (Vec::new(), String::new(), String::new());
         loop {
             let (table, prefix) = (self.name.clone(), prefix.to_owned());
-            let request = ListRowsRequest { table, prefix, after, limit: PAGE_ROWS, consistency: None };
+            let request =
+                ListRowsRequest { table, prefix, after, position, limit: PAGE_ROWS, consistency: None };
             let page = with_retries(self.client.timeout, request, send).await?;
             self.client.not_before(page.through);
             rows.extend(page.rows.into_iter().map(Row::from_wire));
             if page.next.is_empty() {
                 return Ok(rows);
             }
-            after = page.next;
+            (after, position) = (page.next, page.position);
         }
     }
 
@@ -176,7 +200,8 @@ impl Table {
             table: self.clone(),
             request,
             messages: Reconnecting::new(),
-            changes: VecDeque::new(),
+            incomplete: Vec::new(),
+            complete: None,
             is_stale: None,
         };
         Box::pin(futures::stream::try_unfold(watcher, |mut watcher| async move {
@@ -190,7 +215,10 @@ struct Watcher {
     /// Its `after` is set once the snapshot is complete.
     request: WatchTableRequest,
     messages: Reconnecting<WatchTableResponse>,
-    changes: VecDeque<v1::Row>,
+    /// The rows of the messages since the last one with `through`.
+    incomplete: Vec<v1::Row>,
+    /// The next event, which follows a change of the staleness.
+    complete: Option<TableEvent>,
     /// What the caller was last told; `None` before the first snapshot.
     is_stale: Option<bool>,
 }
@@ -198,45 +226,45 @@ struct Watcher {
 impl Watcher {
     async fn next(&mut self) -> Result<TableEvent, RequestError> {
         self.table.check(None).map_err(RequestError::invalid_argument)?;
-        let (client, mut snapshot) = (&self.table.client, None::<BTreeMap<String, v1::Row>>);
         loop {
             let is_stale = self.messages.is_stale();
-            // Returning in the middle of a snapshot would lose its rows.
-            if snapshot.is_none() && self.is_stale == Some(!is_stale) {
+            if self.is_stale == Some(!is_stale) {
                 self.is_stale = Some(is_stale);
                 return Ok(if is_stale { TableEvent::Stale } else { TableEvent::Resumed });
             }
-            match self.changes.pop_front() {
-                Some(v1::Row { key, version, deleted: true, .. }) => {
-                    return Ok(TableEvent::Delete { key, version });
-                }
-                Some(row) => return Ok(TableEvent::Put(Row::from_wire(row))),
-                None => {}
+            if let Some(event) = self.complete.take() {
+                self.is_stale.get_or_insert(false);
+                return Ok(event);
             }
-            let open = |request| async { service(&client.channels.requests).watch_table(request).await };
-            let has_begun = snapshot.is_some() || self.request.after.is_some();
+            let channel = &self.table.client.channels.requests;
+            let open = |request| async { service(channel).watch_table(request).await };
+            let has_begun = !self.incomplete.is_empty() || self.request.after.is_some();
             match self.messages.message(self.request.clone(), open).await {
-                Ok(Some(WatchTableResponse { rows, through })) => {
-                    client.not_before(through.unwrap_or(0));
-                    match std::mem::replace(&mut self.request.after, through) {
-                        Some(_) => self.changes = rows.into(),
-                        None => snapshot
-                            .get_or_insert_default()
-                            .extend(rows.into_iter().map(|row| (row.key.clone(), row))),
-                    }
-                }
-                Ok(None) => snapshot = None,
+                Ok(Some(message)) => self.complete = self.accept(message),
+                Ok(None) => self.incomplete.clear(),
                 Err(error) if error.reason == Reason::Compacted && has_begun => {
-                    (snapshot, self.request.after) = (None, None)
+                    self.incomplete.clear();
+                    self.request.after = None;
                 }
                 Err(error) => return Err(error),
             }
-            if let Some(rows) = snapshot.take_if(|_| self.request.after.is_some()) {
-                self.is_stale.get_or_insert(false);
-                return Ok(TableEvent::Snapshot(
-                    rows.into_values().filter(|row| !row.deleted).map(Row::from_wire).collect(),
-                ));
-            }
         }
+    }
+
+    /// Returns the event that a message completes.
+    fn accept(&mut self, WatchTableResponse { rows, through }: WatchTableResponse) -> Option<TableEvent> {
+        self.incomplete.extend(rows);
+        let through = through?;
+        self.table.client.not_before(through);
+        let rows = std::mem::take(&mut self.incomplete);
+        let has_snapshot = self.request.after.replace(through).is_some();
+        if has_snapshot {
+            return (!rows.is_empty())
+                .then(|| TableEvent::Changes(rows.into_iter().map(RowChange::from_wire).collect()));
+        }
+        let by_key: BTreeMap<_, _> = rows.into_iter().map(|row| (row.key.clone(), row)).collect();
+        Some(TableEvent::Snapshot(
+            by_key.into_values().filter(|row| !row.deleted).map(Row::from_wire).collect(),
+        ))
     }
 }

@@ -20,9 +20,10 @@ pub(super) async fn register_history(registry: &mut Registry, shared: &Shared) {
             purge.through,
             purge.age.unwrap_or_default(),
             CoordinationSample::new(state),
+            state.do_streams_exceed_retention(),
         )
     });
-    let (history, stored, unsealed, purged, age, coordination) =
+    let (history, stored, unsealed, purged, age, coordination, streams_exceed) =
         read.await.ok().flatten().unwrap_or_default();
     coordination.register(registry);
     registry.register(
@@ -44,6 +45,11 @@ pub(super) async fn register_history(registry: &mut Registry, shared: &Shared) {
         ("history_sealed_index", "The last index that is sealed", manifest.sealed_through.0),
         ("history_unsealed_bytes", "Size of the slots that are not sealed", unsealed),
         ("history_slows_appends", "Whether appends are slowed until seals catch up", is_slowing.into()),
+        (
+            "streams_exceed_retention",
+            "Whether streams without a rule exceed the default retention",
+            streams_exceed.into(),
+        ),
         ("history_cache_bytes", "Approximate memory of cached blocks", store.cache_bytes() as u64),
         ("stream_cache_bytes", "Approximate memory of cached streams", cached_streams as u64),
         (

@@ -28,7 +28,7 @@ pub(super) async fn subscribe(service: &Service, request: ApiRequest) -> ApiResu
         let after_entry = index.and_then(|index| Position::within_message(position, synod_log::Index(index)));
         subscription.position = after_entry.unwrap_or_else(|| position.to_owned());
     }
-    if subscription.position.is_empty() {
+    if subscription.position.is_empty() && subscription.consumer.is_empty() {
         // The rest of a stream must not pass for all of it.
         let start = if subscription.stream.is_some() {
             Start::From(1)
@@ -43,8 +43,12 @@ pub(super) async fn subscribe(service: &Service, request: ApiRequest) -> ApiResu
 }
 
 fn entry_events(message: &SubscribeResponse, is_filtered: bool) -> String {
-    let SubscribeResponse { entries, through, position, event } = message;
+    let SubscribeResponse { entries, redacted, through, position, event } = message;
     let mut text = String::new();
+    // First, and without an id: the ids of this message count them as delivered.
+    for entry in redacted {
+        text.push_str(&format!("event: redacted\n{}", data(entry)));
+    }
     for entry in entries {
         text.push_str(&format!("id: {}@{position}\n{}", entry.index, data(entry)));
     }

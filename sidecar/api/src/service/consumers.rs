@@ -23,9 +23,9 @@ impl Service {
         ensure_active(&self.shared)?;
         let handle = self.shared.handle();
         let position = handle.inspect(move |state| {
-            // Rules keep entries before those that the default retention has removed.
+            // Rules and streams keep entries before those that the default retention has removed.
             let history = state.history();
-            let first = if history.rules.is_empty() {
+            let first = if history.has_only_default_retention() {
                 history.manifest.last_expired_by_default
             } else {
                 history.manifest.min_reader_position()

@@ -48,6 +48,8 @@ struct Rule {
     keep_last: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     keep: Option<Keep>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    truncate: bool,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -82,6 +84,7 @@ fn parse(text: &str) -> anyhow::Result<Retention> {
             max_idle_ms: parse_millis(&format!("rules[{position}].maxIdle"), rule.max_idle.as_deref())?,
             keep_last: rule.keep_last,
             forever: rule.keep.is_some(),
+            truncate: rule.truncate,
         });
     }
     policy_from_proto(policy.clone())?;
@@ -124,6 +127,7 @@ impl From<Retention> for Document {
             max_idle: rule.max_idle_ms.map(format_millis),
             keep_last: rule.keep_last,
             keep: rule.forever.then_some(Keep::Forever),
+            truncate: rule.truncate,
         });
         Document {
             rules: rules.collect(),
@@ -144,7 +148,7 @@ mod tests {
     #[test]
     fn printed_retention_can_be_set_again() {
         let text = "{rules: [{types: [a, b], maxAge: 36h}, {category: c, maxIdle: 1500ms}, {category: d, keepLast: 2}, \
-                    {category: e, keep: forever}], maxAge: 30d, maxEntries: 5, maxBytes: 1Gi, gracePeriod: 0s, purgeWithin: 1d}";
+                    {category: e, keep: forever}, {truncate: true}], maxAge: 30d, maxEntries: 5, maxBytes: 1Gi, gracePeriod: 0s, purgeWithin: 1d}";
         let retention = parse(text).unwrap();
         assert_eq!(retention.policy.rules[0].max_age_ms, Some(36 * 3_600_000));
         let printed = serde_yaml::to_string(&Document::from(retention.clone())).unwrap();
@@ -163,6 +167,8 @@ mod tests {
             ("rules: [{category: a, keepLast: -1}]", "rules[0].keepLast"),
             ("rules: [{category: a, keep: never}]", "rules[0].keep"),
             ("rules: [{category: 'a:*', keep: forever}]", "rules[0].category"),
+            ("rules: [{types: [a], truncate: true}]", "rules[0].truncate"),
+            ("rules: [{maxAge: 1d}]", "rules[0]: give either"),
             ("maxAge: 0s", "maxAge"),
             ("maxBytes: much", "maxBytes"),
             ("purgeWithin: 0s", "purgeWithin"),

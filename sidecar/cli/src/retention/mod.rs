@@ -19,10 +19,10 @@ use synod_proto::admin::v1::{PlanRetentionRequest, PlanRetentionResponse, SetRet
 const EXAMPLE: &str = "Example of a file:
   rules:
   - {types: [send-mail], maxAge: 7d}
-  - {category: order, keep: forever}
+  - {category: metric, truncate: true}
   - {category: chat, maxIdle: 24h}
   - {category: config, keepLast: 1}
-  maxAge: 30d  # everything else; by default, forever";
+  maxAge: 30d  # entries without tags, and truncated streams; other streams are kept";
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Command {
@@ -140,6 +140,7 @@ fn print_plan(plan: &PlanRetentionResponse, retention: &Retention, output: Forma
     table.set_header(["RESULT", "ENTRIES", "SIZE"]);
     let rules = retention.policy.rules.iter().map(|rule| match &rule.category {
         Some(category) => format!("removed: category {category}"),
+        None if rule.truncate => "removed: other streams".to_owned(),
         None => format!("removed: types {}", rule.types.join(", ")),
     });
     let others = [("removed: default".to_owned(), &by_default), ("kept".to_owned(), &kept)];

@@ -3,7 +3,8 @@
 //! ```text
 //!   block    number of entries, length of the bodies, bodies, headers
 //!   body     optional fields, payload
-//!   header   index and time as differences, the grant's number in this block (and at first its name), two lengths
+//!   header   index and time as differences, the grant's number in this block (and at first its name), the distance to
+//!            the end of its append, two lengths
 //! ```
 
 use crate::history::block::Block;
@@ -34,6 +35,7 @@ pub(crate) struct EntryBlockWriter {
     grants: Vec<Owner>,
     count: usize,
     tagged: usize,
+    following: u16,
     pub(crate) last: Index,
     time: u64,
 }
@@ -61,6 +63,9 @@ impl EntryBlockWriter {
             w.option(entry.grant.as_ref(), |w, name| w.short_bytes(name.as_bytes()));
             self.grants.push(entry.grant.clone());
         }
+        // Zero for an entry that is alone, and for each later entry of an append, so that it compresses to nothing.
+        w.varint((entry.following ^ self.following.saturating_sub(1)).into());
+        self.following = entry.following;
         for part in [entry.encoded_fields(), &entry.payload] {
             w.varint(part.len() as u64);
             self.bodies.extend_from_slice(part);
@@ -87,6 +92,7 @@ struct Header {
     index: Index,
     time: u64,
     grant: usize,
+    following: u16,
     /// The offsets in the bodies of its fields, its payload and its end.
     offsets: [u32; 3],
 }
@@ -103,7 +109,8 @@ impl Header {
         let [start, payload, end] = self.offsets.map(|offset| offset as usize);
         let mut body = take(bodies, start..end);
         let fields = body.split_to(payload - start);
-        let entry = Entry::from_parts(body, fields, grants[self.grant].clone())?;
+        let mut entry = Entry::from_parts(body, fields, grants[self.grant].clone())?;
+        entry.following = self.following;
         Ok(LogEntry { time: self.time.checked_sub(1).map(Time), entry })
     }
 }
@@ -136,10 +143,18 @@ impl HeaderReader {
         if grant == grants.len() {
             grants.push(r.option(|r| r.short_text("grant", limits::GRANT_NAME_BYTES).map(Arc::new))?);
         }
+        let following =
+            r.short_length("append", u16::MAX.into(), 0)? as u16 ^ last.following.saturating_sub(1);
         let start = last.offsets[2] as usize;
         let payload = start + r.short_length("fields", bodies.len() - start, 0)?;
         let end = payload + r.short_length("payload", bodies.len() - payload, 0)?;
-        *last = Header { index, time, grant, offsets: [start, payload, end].map(|offset| offset as u32) };
+        *last = Header {
+            index,
+            time,
+            grant,
+            following,
+            offsets: [start, payload, end].map(|offset| offset as u32),
+        };
         *remaining -= 1;
         Ok(Some(*last))
     }

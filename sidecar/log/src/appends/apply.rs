@@ -98,7 +98,7 @@ impl SystemState {
 
     fn add_entries(
         &mut self,
-        append: Append,
+        mut append: Append,
         fence: Option<Slot>,
         entries: &mut Vec<Entry>,
     ) -> Result<Outcome, ApplyError> {
@@ -146,6 +146,8 @@ impl SystemState {
             self.index_entries(tail.next(), &append.entries);
         }
         self.last_index = tail.plus(append.entries.len() as u64);
+        // The leader may apply a value that it has not decoded.
+        Entry::link(&mut append.entries);
         entries.extend(append.entries);
         Ok(Outcome::Appended { first: tail.next(), last: self.last_index })
     }
@@ -188,6 +190,8 @@ impl SystemState {
         inject!(OnlyFirstEntryInWindow, count = 1);
         for (index, entry) in (first.0..).map(Index).zip(entries).take(count) {
             self.conflicts.add(index, entry, self.hasher, self.settings.conflict_window);
+            self.history.removals.has_streams |= entry.has_tags();
+            self.history.removals.has_types |= entry.has_type();
             if entry.key_record().is_some() {
                 self.keys.record(index, self.log_time);
             }

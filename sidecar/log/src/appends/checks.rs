@@ -8,7 +8,8 @@ use super::command::Append;
 use super::conflicts::Undecided;
 use super::preconditions::{CheckedCondition, Condition, IndexCheck};
 use crate::entry::{Entry, KeyRecord};
-use crate::query::{TermHash, TermQuery};
+use crate::query::{Query, TermHash, TermQuery};
+use crate::reads::StateCheck;
 use crate::sessions::{Identity, Outcome};
 use crate::state_machine::{ApplyError, IdentityRejected, Reply, SystemState};
 use crate::types::Index;
@@ -27,6 +28,15 @@ impl Append {
 
     pub(crate) fn checked_conditions(&self) -> impl Iterator<Item = CheckedCondition<'_>> {
         self.preconditions.iter().flat_map(|preconditions| preconditions.checked_conditions())
+    }
+
+    /// The queries of the conditions that expect no entry at all, and accept no gap. Only the member that has received the append
+    /// knows them.
+    pub fn queries_from_start(&self) -> impl Iterator<Item = &Query> {
+        let exact = self
+            .checked_conditions()
+            .filter(|checked| checked.condition.after == Index(0) && !checked.condition.retained_only);
+        exact.filter_map(|checked| Some(&**checked.names?))
     }
 
     /// The stream whose version the first condition expects, and that version. Only the member that has received the append
@@ -78,6 +88,11 @@ impl Append {
         let preconditions = self.preconditions.get_or_insert_default();
         preconditions.check = check;
         preconditions.first_checked.get_or_insert(check.through);
+    }
+
+    /// Records what the member has found of the cached state on which the client has decided.
+    pub fn set_state_check(&mut self, check: StateCheck) {
+        self.preconditions.get_or_insert_default().dependencies.get_or_insert_default().state = Some(check);
     }
 
     /// Completes [`Append::set_check`] with the conflicts of the conditions after the first.
@@ -144,7 +159,7 @@ impl SystemState {
             if let Some(rejection) = self.decide_one_condition(checked)? {
                 return Ok(Some(rejection));
             }
-            if self.is_remembered_state_outdated(checked.condition) {
+            if self.is_remembered_state_outdated(checked)? {
                 return Ok(Some(Outcome::ConditionFailed { conflict: Condition::UNKNOWN_VERSION }));
             }
             inject!(OnlyFirstCondition, return Ok(None));
@@ -153,14 +168,34 @@ impl SystemState {
     }
 
     /// Whether a load could now give another state for the condition's version than the one that the client remembers, or fail.
-    pub fn is_remembered_state_outdated(&self, condition: &Condition) -> bool {
+    fn is_remembered_state_outdated(&self, checked: CheckedCondition<'_>) -> Result<bool, Undecided> {
+        let condition = checked.condition;
         if condition.state_token == 0 {
-            return false;
+            return Ok(false);
         }
-        let is_truncated = self.history.manifest.last_expired_by_default > Index(0)
-            && self.history.missing_match(&condition.footprint(self.hasher)) > Index(0);
-        inject!(TokenMissesTruncation, is_truncated = false);
-        is_truncated || !self.history.is_token_current(condition.state_token)
+        if !self.history.is_token_current(condition.state_token) {
+            return Ok(true);
+        }
+        if !StateCheck::is_needed(&self.history, condition) {
+            return Ok(false);
+        }
+        let check =
+            checked.dependencies.and_then(|dependencies| dependencies.state.as_ref()).ok_or(Undecided)?;
+        let is_stale = !check.is_changed
+            && self.history.deletions.last > check.through
+            && self
+                .conflicts
+                .search(check.through)?
+                .find(&TermQuery::any_of(check.tombstones.iter().copied()))?
+                .is_some();
+        if is_stale { Err(Undecided) } else { Ok(check.is_changed) }
+    }
+
+    /// Whether the cached state of this append is still that of its version; `None` if the member must search the stream.
+    pub fn is_remembered_state_current(&self, append: &Append) -> Option<bool> {
+        self.is_remembered_state_outdated(append.checked_conditions().next()?)
+            .ok()
+            .map(|is_outdated| !is_outdated)
     }
 
     fn decide_one_condition(&self, checked: CheckedCondition<'_>) -> Result<Option<Outcome>, Undecided> {
@@ -219,7 +254,7 @@ impl SystemState {
     /// Continues the member's search to the end of the log. Fails if its result may be out of date.
     fn find_conflict(
         &self,
-        CheckedCondition { condition, check, .. }: CheckedCondition<'_>,
+        CheckedCondition { condition, check, dependencies, .. }: CheckedCondition<'_>,
         has_version: bool,
     ) -> Result<Option<Index>, Undecided> {
         let searched = self.searched_through(check)?;
@@ -240,8 +275,8 @@ impl SystemState {
                     return Ok(found);
                 };
                 // The window has only terms, so the member must read the entry.
-                let may_be_hidden =
-                    is_below_a_floor(index) || reads_state && self.may_be_superseded(condition, index)?;
+                let may_be_hidden = is_below_a_floor(index)
+                    || reads_state && self.may_be_superseded(condition, None, index)?;
                 inject!(ExpiredEntryConflicts, may_be_hidden = false);
                 if may_be_hidden { Err(Undecided) } else { Ok(found) }
             }
@@ -253,16 +288,24 @@ impl SystemState {
                 inject!(FloorMovesAfterSearch, may_be_hidden = false);
                 let may_be_gone = may_be_hidden || conflict <= self.history.manifest.last_changed;
                 let is_outdated = may_be_gone && check.change_count != self.history.change_count();
-                if is_outdated || reads_state && self.may_be_superseded(condition, searched)? {
+                let streams =
+                    dependencies.and_then(|known| known.conflicts.get(&conflict)).map(Vec::as_slice);
+                if is_outdated || reads_state && self.may_be_superseded(condition, streams, searched)? {
                     return Err(Undecided);
                 }
-                self.check_not_deleted(condition, searched).map(|()| Some(conflict))
+                self.check_not_deleted(condition, streams, searched).map(|()| Some(conflict))
             }
         }
     }
 
-    /// Whether an entry after this index may have pushed an earlier match out of a stream with `keepLast`.
-    fn may_be_superseded(&self, condition: &Condition, after: Index) -> Result<bool, Undecided> {
+    /// Whether an entry after this index may have pushed an earlier match out of a stream with `keepLast`. Unless the `streams` of that
+    /// match are known, any entry of a category counts.
+    fn may_be_superseded(
+        &self,
+        condition: &Condition,
+        streams: Option<&[TermHash]>,
+        after: Index,
+    ) -> Result<bool, Undecided> {
         let is_named =
             |name| condition.categories.iter().flatten().any(|term| *term == self.hasher.category(name));
         let mut categories = self.history.removals.floors.categories.iter();
@@ -270,9 +313,11 @@ impl SystemState {
             return Ok(false);
         }
         let tags = condition.fail_if.items.iter().flat_map(|item| &item.tags);
-        let streams =
-            tags.filter(|tag| !condition.categories.iter().any(|wildcards| wildcards.contains(tag)));
-        Ok(self.conflicts.search(after)?.find(&TermQuery::any_of(streams.copied()))?.is_some())
+        let later = streams.map_or_else(
+            || TermQuery::any_of(tags.copied()),
+            |streams| TermQuery::any_of(streams.iter().copied()),
+        );
+        Ok(self.conflicts.search(after)?.find(&later)?.is_some())
     }
 
     /// Finds a conflict among the entries after `searched`.
@@ -287,7 +332,7 @@ impl SystemState {
         let extended = has_tombstones.then(|| condition.fail_if.with_tombstones());
         let fail_if = extended.as_ref().unwrap_or(&condition.fail_if);
         if let Some(conflict) = self.conflicts.search(searched.max(after))?.find(fail_if)? {
-            return self.check_not_deleted(condition, conflict.previous()).map(|()| Some(conflict));
+            return self.check_not_deleted(condition, None, conflict.previous()).map(|()| Some(conflict));
         }
         inject!(VersionUnchecked, return Ok(None));
         if !has_version {
@@ -309,10 +354,19 @@ impl SystemState {
     }
 
     /// Fails if a tombstone after this index may have ended the conflict of a condition that expects no entry at all.
-    fn check_not_deleted(&self, condition: &Condition, after: Index) -> Result<(), Undecided> {
+    fn check_not_deleted(
+        &self,
+        condition: &Condition,
+        streams: Option<&[TermHash]>,
+        after: Index,
+    ) -> Result<(), Undecided> {
+        let tombstones = || match streams {
+            Some(streams) => TermQuery::any_of(streams.iter().map(|stream| stream.tombstone())),
+            None => condition.fail_if.hiding_tombstones(),
+        };
         let may_be_deleted = condition.after == Index(0)
             && self.history.deletions.last_tombstone > after
-            && self.conflicts.search(after)?.find(&condition.fail_if.hiding_tombstones())?.is_some();
+            && self.conflicts.search(after)?.find(&tombstones())?.is_some();
         inject!(DeletedEntryConflicts, may_be_deleted = false);
         if may_be_deleted { Err(Undecided) } else { Ok(()) }
     }
@@ -391,7 +445,9 @@ impl SystemState {
                 inject!(NewRuleSkipsSearch, conflict = None);
                 conflict
             }
-            _ => None,
+            // Apply decides on the cached state, but the search that it may need comes first.
+            None => self.is_remembered_state_outdated(checked).map(|_| None)?,
+            Some(_) => None,
         })
     }
 }

@@ -22,5 +22,7 @@ pub use command::Append;
 pub use conflicts::ConflictWindow;
 pub(crate) use conflicts::Undecided;
 pub use keys::IndexedKeys;
-pub use preconditions::{Condition, FurtherCondition, IndexCheck, JobCheck, Preconditions, Stub};
+pub use preconditions::{
+    Condition, Dependencies, FurtherCondition, IndexCheck, JobCheck, Preconditions, Stub,
+};
 pub use resolve::{Cancellation, Completion, KeyUse, Resolver, Search, SearchResult, Step};

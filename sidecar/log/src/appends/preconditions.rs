@@ -4,10 +4,13 @@ use crate::limits;
 use crate::locks::LockToken;
 use crate::query::{Query, TermHash, TermHasher, TermQuery};
 use crate::queues::{Acknowledgement, Withdrawal};
+use crate::reads::StateCheck;
 use crate::retention::Footprint;
 use crate::schedules::Tick;
 use crate::state_machine::CommandError;
 use crate::types::Index;
+use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -28,6 +31,8 @@ pub struct Condition {
     pub exact: bool,
     /// The [token](crate::history::History::state_token) of the remembered state that has this version; 0 for none.
     pub state_token: u64,
+    /// The last index of the log when that state was read.
+    pub state_index: Index,
 }
 
 impl Condition {
@@ -63,6 +68,7 @@ impl Condition {
             retained_only: false,
             exact: false,
             state_token: 0,
+            state_index: Index(0),
         }
     }
 }
@@ -84,6 +90,7 @@ pub(crate) struct CheckedCondition<'a> {
     pub(crate) condition: &'a Condition,
     pub(crate) names: Option<&'a Arc<Query>>,
     pub(crate) check: IndexCheck,
+    pub(crate) dependencies: Option<&'a Dependencies>,
 }
 
 /// What a member has found of the entries of an acknowledgement's jobs, up to the `through` of the [`IndexCheck`].
@@ -95,6 +102,25 @@ pub struct JobCheck {
     /// The terms of the tombstones that may delete another; at most [`limits::QUERY_TERMS`].
     #[n(1)]
     pub tombstones: Vec<TermHash>,
+}
+
+/// What else the result of a member's search depends on. With it, apply ignores the entries and deletions of other streams.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Dependencies {
+    /// For a decision on a cached state.
+    #[n(0)]
+    pub(crate) state: Option<StateCheck>,
+    /// For each conflict of a condition that expects no entry: the terms of the streams by which it matches.
+    #[n(1)]
+    pub(crate) conflicts: BTreeMap<Index, Vec<TermHash>>,
+}
+
+impl Dependencies {
+    /// An upper bound of the encoded size, in bytes.
+    fn size(&self) -> usize {
+        let lists = self.conflicts.values().chain(self.state.iter().map(|state| &state.tombstones));
+        lists.map(|terms| 24 + 9 * terms.len()).sum()
+    }
 }
 
 /// The result of a search of a member's tag index, in the entries up to `through`: none of them has the
@@ -159,6 +185,8 @@ pub struct Preconditions {
     pub check: IndexCheck,
     /// The first step's result for `ack`. It is needed only if a stream was deleted after one of the jobs.
     pub jobs: Option<JobCheck>,
+    /// The rest of the first step's result. Few appends have any.
+    pub dependencies: Option<Box<Dependencies>>,
     /// The end of the first search. If a key was trimmed after it, that may have been a concurrent attempt of this request.
     pub first_checked: Option<Index>,
     /// Set if the entries were left out. Clients cannot set it.
@@ -171,11 +199,13 @@ impl Preconditions {
             condition,
             names: self.names.as_ref(),
             check: self.check,
+            dependencies: self.dependencies.as_deref(),
         });
         first.chain(self.further.iter().map(|further| CheckedCondition {
             condition: &further.condition,
             names: further.names.as_ref(),
             check: IndexCheck { conflict: further.conflict, ..self.check },
+            dependencies: self.dependencies.as_deref(),
         }))
     }
 
@@ -197,7 +227,10 @@ impl Preconditions {
     #[inline(never)]
     pub(crate) fn size(&self) -> usize {
         let tokens = self.conditions().filter(|condition| condition.state_token != 0).count();
-        let condition = 22 * self.condition_terms() + 32 * self.further.len() + 10 * tokens;
+        let condition = 22 * self.condition_terms()
+            + 32 * self.further.len()
+            + 20 * tokens
+            + self.dependencies.as_deref().map_or(0, Dependencies::size);
         let jobs = self.jobs.as_ref().map_or(0, |jobs| 9 * jobs.tombstones.len());
         let lock = self.lock.as_ref().map_or(0, |lock| lock.name.len() + 12);
         let tick = self.tick.as_ref().map_or(0, |tick| tick.name.len() + 32);

@@ -36,7 +36,8 @@ pub struct DeletionPage {
     /// The number of tombstones and entries that the search may still examine.
     budget: usize,
     redacted: Vec<Index>,
-    redacted_streams: BTreeSet<String>,
+    /// The redacted entries of each stream, and the last of their erasures.
+    redacted_streams: BTreeMap<String, (Vec<Index>, Index)>,
     /// The entries that are gone. A queue may have records for them that its grant no longer matches.
     gone: BTreeSet<Index>,
     /// For each queue of the scan, its jobs to cancel. One that a marker has withdrawn already is `None`.
@@ -73,7 +74,7 @@ impl DeletionScan {
             checked: source.through(),
             budget: limit.min(limits::JOBS_PER_REQUEST),
             redacted: Vec::new(),
-            redacted_streams: BTreeSet::new(),
+            redacted_streams: BTreeMap::new(),
             gone: BTreeSet::new(),
             jobs: alloc::vec![BTreeMap::new(); self.queues.len()],
         };
@@ -164,7 +165,11 @@ impl DeletionScan {
             inject!(ErasureWithoutMarkers, return Ok(()));
             // A stream that was deleted since has its own tombstone.
             let remaining = source.view(index, after).unwrap_or_default();
-            page.redacted_streams.extend(remaining.tags().map(String::from));
+            for tag in remaining.tags() {
+                let (entries, erasure) = page.redacted_streams.entry(tag.into()).or_default();
+                entries.push(index);
+                *erasure = tombstone;
+            }
             page.budget = page.budget.saturating_sub(remaining.tags().count());
         }
         Ok(())
@@ -207,7 +212,11 @@ impl DeletionPage {
     /// The operation that advances the cursor, with the redaction markers.
     pub fn into_step(self) -> Operation {
         let DeletionPage { from, to, checked, redacted, .. } = self;
-        let markers = self.redacted_streams.iter().map(|tag| Entry::redaction_marker(tag)).collect();
+        let markers = self
+            .redacted_streams
+            .iter()
+            .map(|(tag, (entries, erasure))| Entry::redaction_marker(tag, *erasure, entries))
+            .collect();
         with_markers(FollowUp::Deletions { from, to, redacted, checked }, markers)
     }
 }

@@ -14,9 +14,12 @@ pub struct Tombstones {
 
 type Table = BTreeSet<(NameDigest, Index)>;
 
-/// Whether the table has a tombstone of the stream in `(after, through]`.
-fn has(table: &Table, stream: &NameDigest, after: Index, through: Index) -> bool {
-    after < through && table.range((*stream, after.next())..=(*stream, through)).next().is_some()
+/// The table's first tombstone of the stream in `(after, through]`.
+fn first(table: &Table, stream: &NameDigest, after: Index, through: Index) -> Option<Index> {
+    if after >= through {
+        return None;
+    }
+    table.range((*stream, after.next())..=(*stream, through)).next().map(|(_, index)| *index)
 }
 
 impl Tombstones {
@@ -52,7 +55,22 @@ impl Tombstones {
 
     /// Whether the stream was deleted or erased in `(after, through]`.
     pub(crate) fn ends(&self, stream: &NameDigest, after: Index, through: Index) -> bool {
-        [&self.deleted, &self.erased].iter().any(|table| has(table, stream, after, through))
+        self.end(stream, after, through, through).is_some()
+    }
+
+    /// The stream's first tombstone after an index, among the plain deletions up to `deletions` and the erasures up to `erasures`.
+    fn end(&self, stream: &NameDigest, after: Index, deletions: Index, erasures: Index) -> Option<Index> {
+        first(&self.deleted, stream, after, deletions)
+            .into_iter()
+            .chain(first(&self.erased, stream, after, erasures))
+            .min()
+    }
+
+    /// The last of those tombstones that takes the entry from one of its streams; 0 if none does.
+    pub(crate) fn last_end(&self, index: Index, entry: &Entry, deletions: Index, erasures: Index) -> Index {
+        let ends =
+            entry.tag_bytes().filter_map(|tag| self.end(&name_digest(tag), index, deletions, erasures));
+        ends.max().unwrap_or_default()
     }
 
     /// The entry as a reader sees it; `None` if it is gone.
@@ -65,7 +83,19 @@ impl Tombstones {
     ///
     /// Take an entry with the tags `user:1` and `order:9`. Deleting `user:1` leaves it in `order:9`, with its payload. Erasing
     /// `user:1` leaves it there redacted. Once both streams are deleted or erased, it is gone.
-    pub fn view_at(&self, index: Index, mut entry: Entry, through: Index) -> Option<Entry> {
+    pub fn view_at(&self, index: Index, entry: Entry, through: Index) -> Option<Entry> {
+        self.view_with(index, entry, through, through)
+    }
+
+    /// As [`Tombstones::view_at`], with separate limits for plain deletions and for erasures. A consumer, or a read at an earlier
+    /// index, ignores recent deletions, but no reader ignores an erasure.
+    pub fn view_with(
+        &self,
+        index: Index,
+        mut entry: Entry,
+        deletions: Index,
+        erasures: Index,
+    ) -> Option<Entry> {
         match entry.system_kind() {
             // The stub of a removed entry.
             Some(SystemEntryKind::KeyOnly) => return None,
@@ -73,21 +103,25 @@ impl Tombstones {
             Some(kind) if kind.is_deletion() => return Some(entry),
             _ => {}
         }
-        if self.is_empty() || index >= through {
+        if self.is_empty() || index >= deletions.max(erasures) {
             return Some(entry);
         }
-        let has_ended = |stream: &NameDigest| self.ends(stream, index, through);
+        let has_ended = |stream: &NameDigest| self.end(stream, index, deletions, erasures).is_some();
         // The marker names its stream, and the tombstone tells readers more than it did.
         if entry.redacted_stream().is_some_and(|tag| has_ended(&name_digest(tag.as_bytes()))) {
             return None;
         }
-        if entry.tag_bytes().any(|tag| has_ended(&name_digest(tag))) {
+        if let deletion @ Index(1..) = self.last_end(index, &entry, deletions, erasures) {
             inject!(DeletionTakesOtherStreams, return None);
-            entry = entry.retain_tags(|stream| !has_ended(stream))?;
+            entry = entry.retain_tags(deletion, |stream| !has_ended(stream))?;
         }
         // The former tags are those taken just now, and those that earlier purges took.
-        let is_erased = entry.former_tags().iter().any(|stream| has(&self.erased, stream, index, through));
-        inject!(ErasureKeepsPayload, is_erased = false);
-        Some(if is_erased { entry.redacted() } else { entry })
+        let erasure = entry
+            .former_tags()
+            .iter()
+            .filter_map(|stream| first(&self.erased, stream, index, erasures))
+            .min();
+        inject!(ErasureKeepsPayload, erasure = erasure.filter(|_| false));
+        Some(if let Some(erasure) = erasure { entry.redacted(erasure) } else { entry })
     }
 }

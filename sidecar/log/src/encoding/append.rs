@@ -84,6 +84,7 @@ impl Append {
         for _ in 0..count {
             entries.push(Entry::read(r, with_fields)?);
         }
+        Entry::link(&mut entries);
         let mut append = Append { identity, entries, preconditions };
         if let Some(grant) = &grant {
             append.set_grant(grant);
@@ -119,6 +120,7 @@ impl Preconditions {
             w.option(further.conflict, |w, index| w.varint(index.0));
         }
         w.option(self.jobs.as_ref(), Writer::derived);
+        w.option(self.dependencies.as_ref(), Writer::derived);
         w.option(self.first_checked, |w, index| w.varint(index.0));
         w.option(self.withdrawal.as_ref(), Writer::derived);
         w.option(self.stub.as_ref(), Writer::derived);
@@ -143,6 +145,7 @@ impl Preconditions {
                 .map(|condition| Ok(FurtherCondition { condition, names: None, conflict: r.option(index)? }))
                 .collect::<Result<_, DecodeError>>()?,
             jobs: r.option(Reader::derived)?,
+            dependencies: r.option(Reader::derived)?,
             first_checked: r.option(index)?,
             withdrawal: r.option(Reader::derived)?,
             stub: r.option(Reader::derived)?,
@@ -170,6 +173,7 @@ impl Condition {
         w.bool(self.retained_only);
         w.bool(self.exact);
         w.varint(self.state_token);
+        w.varint(self.state_index.0);
     }
 
     fn read(r: &mut Reader) -> Result<Condition, DecodeError> {
@@ -188,6 +192,7 @@ impl Condition {
             retained_only: r.bool()?,
             exact: r.bool()?,
             state_token: r.varint()?,
+            state_index: Index(r.varint()?),
         })
     }
 }

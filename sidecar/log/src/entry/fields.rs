@@ -78,6 +78,12 @@ impl Fields {
         if self.present & bit(wanted) == 0 { None } else { self.search(wanted) }
     }
 
+    /// Whether there is a field with this tag.
+    #[inline]
+    pub(super) fn has(&self, tag: u8) -> bool {
+        self.present & bit(tag) != 0
+    }
+
     fn search(&self, wanted: u8) -> Option<&[u8]> {
         self.iter().find(|(tag, _)| *tag == wanted).map(|(_, bytes)| bytes)
     }

@@ -1,9 +1,13 @@
 //! Tombstones, and what remains of an entry after its deletion (docs: history.md, "Deletion").
 
 use super::tags::KeyRecord;
-use super::{Entry, FORMER_TAGS, HEADERS, KEY, MARKER, REDACTED_STREAM, TAGS};
+use super::{
+    CHANGED_BY, Entry, FORMER_TAGS, HEADERS, KEY, MARKER, REDACTED_BY, REDACTED_ENTRIES, REDACTED_STREAM,
+    TAGS,
+};
 use crate::encoding::DecodeError;
 use crate::terms::{NameDigest, QueryError, TermHash, TermHasher, category_of, name_digest};
+use crate::types::Index;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -68,10 +72,47 @@ impl Entry {
         Ok(Entry::default().with_tags("", &[tag.into()])?.with_system_kind(marker))
     }
 
-    /// Returns the redaction marker of a stream.
-    pub fn redaction_marker(tag: &str) -> Entry {
-        let marker = Entry::default().with_system_kind(SystemEntryKind::Redaction);
-        Entry { fields: marker.fields.with(REDACTED_STREAM, Some(tag.as_bytes())), ..marker }
+    /// Returns the marker that reports these redacted entries of a stream. `erasure` is the last of their erasures.
+    pub fn redaction_marker(tag: &str, erasure: Index, entries: &[Index]) -> Entry {
+        let mut marker =
+            Entry::default().with_system_kind(SystemEntryKind::Redaction).with_index(REDACTED_BY, erasure);
+        let listed = Vec::from_iter(entries.iter().flat_map(|index| index.0.to_le_bytes()));
+        marker.fields =
+            marker.fields.with(REDACTED_STREAM, Some(tag.as_bytes())).with(REDACTED_ENTRIES, Some(&listed));
+        marker
+    }
+
+    /// The entries that it reports, if this is a redaction marker.
+    pub fn redacted_entries(&self) -> impl Iterator<Item = Index> {
+        let (listed, _) = self.fields.find(REDACTED_ENTRIES).unwrap_or_default().as_chunks();
+        listed.iter().map(|bytes| Index(u64::from_le_bytes(*bytes)))
+    }
+
+    /// The erasure that has redacted this entry, or the last one that this marker reports; 0 if there is none.
+    pub fn redacted_by(&self) -> Index {
+        self.index_in(REDACTED_BY)
+    }
+
+    /// The last deletion that has taken a tag or the payload from this entry; 0 if there is none.
+    pub(crate) fn changed_by(&self) -> Index {
+        self.index_in(CHANGED_BY).max(self.redacted_by())
+    }
+
+    fn index_in(&self, field: u8) -> Index {
+        let bytes = self.fields.find(field).and_then(<[u8]>::first_chunk);
+        bytes.map_or(Index(0), |bytes| Index(u64::from_le_bytes(*bytes)))
+    }
+
+    fn with_index(self, field: u8, index: Index) -> Entry {
+        Entry { fields: self.fields.with(field, Some(&index.0.to_le_bytes())), ..self }
+    }
+
+    /// The terms of the tombstones that would change this entry within the stream `own`.
+    pub(crate) fn foreign_tombstones(&self, own: &str, hasher: TermHasher) -> impl Iterator<Item = TermHash> {
+        let others =
+            self.tag_bytes().filter(move |tag| *tag != own.as_bytes()).map(move |tag| hasher.tag(tag));
+        let former = self.former_tags().iter().map(move |digest| hasher.former_tag(digest));
+        others.chain(former).map(TermHash::tombstone)
     }
 
     /// The stream that has lost payloads, if this is a redaction marker.
@@ -89,13 +130,20 @@ impl Entry {
         self.tag_bytes().nth(1).is_some() || !self.former_tags().is_empty()
     }
 
-    /// Adds the terms of a redaction marker, and those by which an erasure finds the entries that a purge took from its stream.
+    /// Adds the terms of a redaction, and those by which an erasure finds the entries that a purge took from its stream.
     pub(super) fn add_removal_terms(&self, hasher: TermHasher, terms: &mut Vec<TermHash>) {
         if let Some(tag) = self.redacted_stream() {
             terms.extend([TermHash::REDACTION, hasher.tag(tag).redaction()]);
             terms.extend(category_of(tag).map(|name| hasher.category(name).redaction()));
         }
         terms.extend(self.former_tags().iter().map(|digest| hasher.former_tag(digest)));
+        match self.system_kind() {
+            Some(SystemEntryKind::Redacted) => terms.push(TermHash::REDACTED),
+            Some(SystemEntryKind::Erase) => {
+                terms.extend(self.tag_bytes().map(|tag| hasher.former_tag(&name_digest(tag)).tombstone()))
+            }
+            _ => {}
+        }
     }
 
     /// The entry's marker; `None` for an application's data.
@@ -148,9 +196,11 @@ impl Entry {
     }
 
     /// The entry without its payload, its headers and its key record.
-    pub(crate) fn redacted(&self) -> Entry {
+    pub(crate) fn redacted(&self, erasure: Index) -> Entry {
+        let first_erasure = if self.redacted_by() > Index(0) { self.redacted_by() } else { erasure };
         let fields = self.fields.with(HEADERS, None).with(FORMER_TAGS, None).with(KEY, None);
-        Entry { payload: Bytes::new(), grant: self.grant.clone(), fields }
+        Entry { payload: Bytes::new(), grant: self.grant.clone(), following: self.following, fields }
+            .with_index(REDACTED_BY, first_erasure)
             .with_system_kind(SystemEntryKind::Redacted)
     }
 
@@ -181,8 +231,8 @@ impl Entry {
         self.fields.find(FORMER_TAGS).unwrap_or_default().as_chunks().0
     }
 
-    /// The entry with only the tags that `keep` accepts; `None` if no tag remains.
-    pub(crate) fn retain_tags(&self, keep: impl Fn(&NameDigest) -> bool) -> Option<Entry> {
+    /// The entry with only the tags that `keep` accepts, after the deletions up to `deletion`; `None` if no tag remains.
+    pub(crate) fn retain_tags(&self, deletion: Index, keep: impl Fn(&NameDigest) -> bool) -> Option<Entry> {
         let (mut encoded, mut former) = (Vec::new(), self.former_tags().to_vec());
         for (tag, digest) in self.tag_bytes().map(|tag| (tag, name_digest(tag))) {
             if keep(&digest) {
@@ -193,6 +243,7 @@ impl Entry {
             }
         }
         let fields = || self.fields.with(TAGS, Some(&encoded)).with(FORMER_TAGS, Some(former.as_flattened()));
-        (!encoded.is_empty()).then(|| Entry { fields: fields(), ..self.clone() })
+        (!encoded.is_empty())
+            .then(|| Entry { fields: fields(), ..self.clone() }.with_index(CHANGED_BY, deletion))
     }
 }

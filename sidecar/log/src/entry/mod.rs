@@ -12,7 +12,7 @@ pub use tags::KeyRecord;
 use crate::encoding::{DecodeError, Decoded, Encoded, Reader, Writer};
 use crate::limits;
 use crate::owner::Owner;
-use crate::types::Time;
+use crate::types::{Index, Time};
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -38,22 +38,37 @@ const WITHDRAWN: u8 = 8;
 const REDACTED_STREAM: u8 = 9;
 /// Tag of the empty field that marks the report of a job's death.
 const DEATH_REPORT: u8 = 10;
+/// Tags of the index of the last deletion that has changed an entry, and of the erasure that has redacted it.
+const CHANGED_BY: u8 = 11;
+const REDACTED_BY: u8 = 12;
+/// Tag of the indexes of the entries that a redaction marker reports.
+const REDACTED_ENTRIES: u8 = 13;
 /// The highest tag that this version knows.
-const LAST_TAG: u8 = DEATH_REPORT;
+const LAST_TAG: u8 = REDACTED_ENTRIES;
 
 /// The header with the caller's trace span. A retried append has another span, so this header does not count
 /// when content is compared.
 pub const TRACE: &str = "traceparent";
 
 /// An entry as it is appended.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, Eq)]
 pub struct Entry {
     /// The application's data.
     pub payload: Bytes,
     /// The grant that appended it; the same for all entries of an append. The member sets it. It counts against no limit,
     /// and not when content is compared.
     pub grant: Owner,
+    /// The number of entries after this one in its append, once that is in the log. It stays when those are removed, and does not
+    /// count when entries are compared.
+    pub following: u16,
     fields: Fields,
+}
+
+impl PartialEq for Entry {
+    fn eq(&self, other: &Entry) -> bool {
+        let Entry { payload, grant, following: _, fields } = self;
+        (payload, grant, fields) == (&other.payload, &other.grant, &other.fields)
+    }
 }
 
 /// An entry as it is read.
@@ -99,7 +114,7 @@ pub enum HeaderError {
 
 impl From<Bytes> for Entry {
     fn from(payload: Bytes) -> Entry {
-        Entry { payload, grant: None, fields: Fields::NONE }
+        Entry { payload, grant: None, following: 0, fields: Fields::NONE }
     }
 }
 
@@ -185,6 +200,7 @@ impl Entry {
         Entry {
             payload: Bytes::copy_from_slice(&self.payload),
             grant: self.grant.clone(),
+            following: self.following,
             fields: self.fields.copied(),
         }
     }
@@ -192,6 +208,18 @@ impl Entry {
     /// Whether the entry has optional fields, such as headers.
     pub fn has_fields(&self) -> bool {
         !self.fields.is_empty()
+    }
+
+    /// The last index of its append, if this entry is at `index`.
+    pub fn append_end(&self, index: Index) -> Index {
+        index.plus(self.following.into())
+    }
+
+    /// Sets [`Entry::following`] in the entries of one append.
+    pub(crate) fn link(entries: &mut [Entry]) {
+        for (entry, following) in entries.iter_mut().rev().zip(0..=u16::MAX) {
+            entry.following = following;
+        }
     }
 
     /// Whether the entry has headers.
@@ -214,9 +242,9 @@ impl Entry {
     /// If `fields` are not those of an entry.
     pub fn from_parts(payload: Bytes, fields: Bytes, grant: Owner) -> Result<Entry, DecodeError> {
         if fields.is_empty() {
-            return Ok(Entry { payload, grant, fields: Fields::NONE });
+            return Ok(Entry { payload, grant, following: 0, fields: Fields::NONE });
         }
-        Entry { payload, grant, fields: Fields::decode(fields)? }.checked()
+        Entry { payload, grant, following: 0, fields: Fields::decode(fields)? }.checked()
     }
 
     #[inline]
@@ -226,7 +254,7 @@ impl Entry {
     }
 
     fn read_fields(r: &mut Reader, payload: Bytes) -> Result<Entry, DecodeError> {
-        Entry { payload, grant: None, fields: Fields::read(r, limits::ENTRY_BYTES)? }.checked()
+        Entry { payload, grant: None, following: 0, fields: Fields::read(r, limits::ENTRY_BYTES)? }.checked()
     }
 
     fn checked(self) -> Result<Entry, DecodeError> {

@@ -108,6 +108,14 @@ impl Entry {
         self.tag_bytes().filter_map(|tag| str::from_utf8(tag).ok())
     }
 
+    pub(crate) fn has_tags(&self) -> bool {
+        self.fields.has(TAGS)
+    }
+
+    pub(crate) fn has_type(&self) -> bool {
+        self.fields.has(TYPE)
+    }
+
     pub(crate) fn has_tag(&self, wanted: &str) -> bool {
         match terms::wildcard_category(wanted) {
             Some(category) => self.categories().any(|own| own == category.as_bytes()),
@@ -188,7 +196,7 @@ impl Entry {
             + 3 * has(REDACTED_STREAM)
             + self.job_term_count()
             + streams
-            + if self.is_tombstone() { streams + 1 } else { 0 }
+            + if self.is_tombstone() { streams + 2 } else { 0 }
     }
 
     /// Checks the indexed fields of a decoded entry.

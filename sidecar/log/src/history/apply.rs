@@ -186,9 +186,9 @@ impl SystemState {
     }
 
     /// A trim past unsealed entries drops them unread, and all files with them. It needs no space for a seal, so it works on a full
-    /// disk. But it cannot keep single entries, as rules and timers do.
+    /// disk. But it cannot keep single entries, as rules, streams and timers do.
     fn may_trim_unsealed(&self, point: &SnapshotPoint) -> bool {
-        let has_rules = !self.history.rules.is_empty();
+        let has_rules = !self.history.has_only_default_retention();
         inject!(TrimIgnoresRules, has_rules = false);
         let has_timers = self.has_unfinished_timers();
         inject!(TrimPastTimer, has_timers = false);
@@ -215,6 +215,7 @@ impl SystemState {
             if have_expired {
                 // The entries in the files are older still.
                 manifest.files.clear();
+                self.history.note_unread_truncation(point.index);
             }
             self.note_removal(point.index, point.index);
             self.keys.drop_through(point.index);

@@ -61,7 +61,7 @@ pub struct RemoteCheck {
 /// The missing entries that readers are to do without.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct AcceptedLoss {
-    /// Those that the default retention removed before these categories had their rules.
+    /// Those that the default retention has removed from these categories.
     #[n(0)]
     pub categories: Vec<String>,
     /// The same for types.

@@ -121,6 +121,7 @@ impl SystemState {
                 timeline: self.timeline.clone(),
                 rules: history.rules.clone(),
                 default_cutoff: self.default_cutoff(1),
+                removal_delay: history.rules.removal_delay(),
             },
             reader_hold,
             queues: self.queue_holds(range),
@@ -129,6 +130,7 @@ impl SystemState {
             deduplication_window: self.settings.deduplication_window,
             is_expiry_due: inputs.iter().any(|file| self.rewrite_reason(&file.expiry, reader_hold).is_some()),
             settings_version: self.settings.version,
+            has_only_default_retention: history.has_only_default_retention(),
             newest_queue: self.queues.all().values().map(|queue| queue.generation()).max().unwrap_or(0),
         }
     }
@@ -137,7 +139,8 @@ impl SystemState {
         let history = &self.history;
         let in_sweep = history.deletions.purge.map_or(Index(0), |purge| purge.cursor);
         Hidden {
-            floors: history.removals.floors.clone(),
+            floors: Arc::new(self.delayed_floors()),
+            settled: self.settled_index(),
             swept_through: history.manifest.purged_through.max(in_sweep),
         }
     }
@@ -250,12 +253,12 @@ impl SystemState {
         None
     }
 
-    /// Marks the consumers that are behind a removed entry: they have exceeded their grant's hold limit, or a tombstone's deadline.
+    /// Marks the consumers that are behind a removed entry: they have exceeded their grant's hold limit.
     fn overrun_consumers(&mut self, outcome: &Outcome) {
-        let removed = &outcome.removed;
-        let missed = removed.last_released.max(removed.last_overdue);
+        let missed = outcome.removed.last_released;
         // In a log without rules, the consumer's next read fails with `COMPACTED` anyway.
-        let do_reads_report_gap = self.history.rules.is_empty() && missed <= outcome.last_expired_by_default;
+        let do_reads_report_gap =
+            self.history.has_only_default_retention() && missed <= outcome.last_expired_by_default;
         if !do_reads_report_gap {
             self.consumers.note_overrun(missed);
         }
@@ -297,6 +300,9 @@ impl SystemState {
         self.keys.note_dropped(outcome.dropped_key);
         self.conflicts.evict_through(outcome.dropped_key);
         self.note_removal(outcome.last_changed, outcome.last_expired_by_default);
+        if outcome.removed.is_unread {
+            self.history.note_unread_truncation(task.range.through);
+        }
         let gaps = Arc::make_mut(&mut self.history.removals.gaps);
         gaps.merge(&outcome.removed.gaps, self.history.manifest.change_count);
         gaps.has_kept_by_rule |= outcome.removed.has_kept_by_rule;

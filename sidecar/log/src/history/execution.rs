@@ -79,7 +79,7 @@ impl Task {
                 last_changed: file.through,
                 last_expired_by_default: file.through,
                 dropped_key: file.expiry.last_key,
-                removed: Removed { last_released: file.through, ..Removed::default() },
+                removed: Removed { last_released: file.through, is_unread: true, ..Removed::default() },
                 ..Outcome::default()
             }));
         }
@@ -111,7 +111,7 @@ impl Task {
         if freed > 0 {
             // The estimate was too high. The same entries must not make the file worth reading again.
             let mut file = file.clone();
-            file.expiry.estimate.read_through = manifest.sealed_through;
+            file.expiry.estimate.read_through = manifest.boundary_through(self.hidden.settled);
             return Ok(Some(self.keep_unchanged(&file, manifest)));
         }
         // The bytes stay, but the file gets a new `Expiry`, so that it is not due again at once.
@@ -123,7 +123,7 @@ impl Task {
         // `remote` may change during the task, and members must report the same outcome. The commit restores it.
         let mut file = HistoryFile { remote: RemoteCopy::None, ..file.clone() };
         if file.expiry.streams_through.is_some() {
-            file.expiry.streams_through = Some(manifest.sealed_through);
+            file.expiry.streams_through = Some(manifest.boundary_through(self.hidden.settled));
             file.expiry.examined_at = self.liveness.now;
         }
         Outcome { file: Some(file), ..Outcome::default() }
@@ -131,8 +131,8 @@ impl Task {
 
     /// Whether the manifest alone proves that nothing in the file must be kept.
     fn has_expired_whole(&self, file: &HistoryFile) -> bool {
-        // Rules, jobs and timers keep single entries, which only a read would find.
-        if !self.liveness.rules.is_empty() || !self.queues.is_empty() || self.due_clock.is_some() {
+        // Rules, streams, jobs and timers keep single entries, which only a read would find.
+        if !self.has_only_default_retention || !self.queues.is_empty() || self.due_clock.is_some() {
             return false;
         }
         // A file that was never examined has no valid `last_key`.

@@ -169,6 +169,9 @@ pub struct Expiry {
     pub has_former_tags: bool,
     #[n(11)]
     pub(crate) estimate: GarbageEstimate,
+    /// The first entry that stays only because it is in a stream without a rule.
+    #[n(12)]
+    pub(crate) first_without_rule: Option<Index>,
 }
 
 impl Expiry {
@@ -304,6 +307,14 @@ impl Manifest {
     /// readers accept those gaps.
     pub fn min_reader_position(&self) -> Index {
         self.empty_through().min(self.last_expired_by_default)
+    }
+
+    /// The highest sealed index up to `index` that is not in the middle of a file.
+    pub(crate) fn boundary_through(&self, index: Index) -> Index {
+        if index >= self.sealed_through {
+            return self.sealed_through;
+        }
+        self.files.iter().map(|file| file.through).rfind(|end| *end <= index).unwrap_or_default()
     }
 
     /// The positions of the files that overlap `range`.

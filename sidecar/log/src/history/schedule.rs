@@ -68,7 +68,10 @@ impl SystemState {
 
     /// The age at which entries are sealed, so that those with the shortest rule are never written.
     fn seal_age(&self) -> Duration {
-        self.history.rules.shortest_age().map_or(MAX_INTERVAL, |age| age.min(MAX_INTERVAL))
+        let rules = &self.history.rules;
+        rules
+            .shortest_age()
+            .map_or(MAX_INTERVAL, |age| age.saturating_add(rules.removal_delay()).min(MAX_INTERVAL))
     }
 
     /// The default retention, times a factor, keeps the entries after this index.
@@ -137,6 +140,7 @@ impl SystemState {
             due.push(Work::Rewrite(file.range()));
         }
         let median = self.median_of_stream_files();
+        let settled = manifest.boundary_through(self.settled_index());
         let floors_current_through = self.floors_current_through();
         for file in &manifest.files {
             // Entries leave only below their floors. If one floor is stuck, the file is still examined for the others at times.
@@ -144,7 +148,7 @@ impl SystemState {
                 && self.time_since_examination(&file.expiry) < MAX_INTERVAL;
             let reason = self.rewrite_reason(&file.expiry, reader_hold);
             if reason.is_some_and(|reason| reason != RewriteReason::Deadline || !awaits_floor)
-                || self.are_streams_due(&file.expiry, median)
+                || self.are_streams_due(&file.expiry, median, settled)
             {
                 due.push(Work::Rewrite(file.range()));
             }
@@ -183,9 +187,9 @@ impl SystemState {
         if !self.exceeds_retention(point, 1) {
             return false;
         }
-        // Without rules and timers, a trim drops the expired entries, and no seal is needed. That trim waits for unfinished jobs. So
+        // Without rules, streams and timers, a trim drops the expired entries, and no seal is needed. That trim waits for unfinished jobs. So
         // does the seal that takes its place, or a rule that matches nothing would make entries go sooner.
-        let replaces_trim = !self.history.rules.is_empty() && point.index <= self.trim_limit();
+        let replaces_trim = !self.history.has_only_default_retention() && point.index <= self.trim_limit();
         replaces_trim || self.has_unfinished_timers()
     }
 
@@ -196,9 +200,9 @@ impl SystemState {
 
     /// Whether a file is examined for entries that `keepLast` or `maxIdle` no longer keeps. Only newer entries of their streams can
     /// cause that. So it waits until the files with such streams have doubled, as with Kafka's dirty ratio, or for a while.
-    fn are_streams_due(&self, expiry: &Expiry, median: Option<Index>) -> bool {
+    fn are_streams_due(&self, expiry: &Expiry, median: Option<Index>, settled: Index) -> bool {
         let Some(known_through) = expiry.streams_through else { return false };
-        if known_through >= self.history.manifest.sealed_through {
+        if known_through >= settled {
             return false;
         }
         let have_doubled = median.is_some_and(|median| known_through <= median);

@@ -3,7 +3,7 @@
 use super::manifest::{HistoryFile, LocalCopy, Manifest, Range, RemoteCopy};
 use super::task::Task;
 use crate::membership::Configuration;
-use crate::retention::{Footprint, Removals, Rules, SnapshotPoint};
+use crate::retention::{Footprint, Gap, Lifetime, Removals, Rules, SnapshotPoint};
 use crate::types::{Digest, Index, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
@@ -157,6 +157,24 @@ impl History {
         self.manifest.change_count.wrapping_add(self.removals.floors.version)
     }
 
+    /// Whether the default retention decides on every entry, so that old slots and files can be dropped unread.
+    pub fn has_only_default_retention(&self) -> bool {
+        let keeps_streams = self.removals.has_streams && !self.removals.floors.are_others_truncated;
+        !keeps_streams && self.rules.sets().flatten().all(|rule| rule.lifetime == Lifetime::Truncate)
+    }
+
+    /// Records that the default retention has dropped the entries up to this index unread, so that their names are unknown.
+    pub(crate) fn note_unread_truncation(&mut self, through: Index) {
+        let removals = &mut self.removals;
+        let may_have_streams = removals.has_streams && removals.floors.are_others_truncated;
+        let gap = Gap {
+            truncated_stream: if may_have_streams { through } else { Index(0) },
+            truncated_type: if removals.has_types { through } else { Index(0) },
+            ..Gap::default()
+        };
+        Arc::make_mut(&mut removals.gaps).add_to_all(gap);
+    }
+
     /// The highest index that the default retention has removed.
     pub(crate) fn truncated_through(&self) -> Index {
         self.removals.gaps.truncated_through.unwrap_or(self.manifest.last_expired_by_default)
@@ -164,7 +182,7 @@ impl History {
 
     /// The highest index at which a match may be missing although no rule or deletion has asked for that.
     ///
-    /// Suppose that a rule keeps the category `order` forever, and the default retention has removed other entries up to index 50.
+    /// Suppose that a rule truncates the category `cart`, and the default retention has removed its entries up to index 50.
     /// This is 0 for `order:9`, and 50 for `cart:7`.
     pub fn missing_match(&self, names: &Footprint) -> Index {
         let gaps = &self.removals.gaps;
@@ -176,13 +194,7 @@ impl History {
     /// The highest index at which a match may have expired, or a tombstone or marker for the query may have been dropped.
     pub(crate) fn removed_match(&self, names: &Footprint, has_notices: bool) -> Index {
         let dropped = self.removals.gaps.dropped_markers(names, has_notices, None);
-        let redaction = if has_notices { dropped.redaction_marker } else { Index(0) };
-        self.removals
-            .gaps
-            .expired_match(names, None)
-            .max(dropped.tombstone)
-            .max(dropped.expiry_marker)
-            .max(redaction)
+        self.removals.gaps.expired_match(names, None).max(dropped.tombstone).max(dropped.expiry_marker)
     }
 
     /// The highest index at which a match may not be as it was appended, for any reason.
@@ -206,6 +218,11 @@ impl History {
     /// have dropped earlier ones.
     pub fn min_state_index(&self) -> Index {
         self.removals.floors.changed_at.max(self.manifest.sealed_through)
+    }
+
+    /// Files may have lost what the deletions up to this index hide.
+    pub(crate) fn purging_through(&self) -> Index {
+        self.deletions.purge.map_or(self.manifest.purged_through, |purge| purge.target)
     }
 
     /// What a member has reported.

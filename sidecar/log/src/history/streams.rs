@@ -178,7 +178,7 @@ impl Streams {
     ) -> Result<(), S::Error> {
         let begin = |in_input| JoinedStream { in_input, whole: Stream::default(), new_entries: 0 };
         let mut streams = Vec::from_iter(records.into_iter().map(begin));
-        for file in &manifest.files {
+        for file in manifest.files.iter().take_while(|file| file.through <= task.hidden.settled) {
             join(storage, file, &mut streams, |stream, record| stream.add(task, input, file, record))?;
         }
         for stream in streams {
@@ -198,6 +198,9 @@ impl Streams {
         }
         for read in storage.entries(Source::Slots(task.range)) {
             let (index, logged) = read?;
+            if index > task.hidden.settled {
+                break;
+            }
             for tag in logged.entry.tag_bytes() {
                 let stream = self.by_name.entry(name_digest(tag)).or_default();
                 // The files were not searched.

@@ -74,6 +74,9 @@ pub(crate) struct Hidden {
     /// The tombstones of deletions up to this index have nothing left to hide.
     #[n(1)]
     pub(crate) swept_through: Index,
+    /// Only the entries up to this index count as superseding or ending earlier ones. A read in progress may be before the others.
+    #[n(2)]
+    pub(crate) settled: Index,
 }
 
 /// The replacement of a range of slots or files by at most one file, with all that it needs of the replicated state.
@@ -116,6 +119,9 @@ pub struct Task {
     pub(crate) settings_version: u64,
     #[n(13)]
     pub(crate) newest_queue: u64,
+    /// See [`History::has_only_default_retention`](super::History::has_only_default_retention).
+    #[n(14)]
+    pub(crate) has_only_default_retention: bool,
 }
 
 /// What readers must learn of a task's removals.
@@ -126,9 +132,9 @@ pub(crate) struct Removed {
     /// The highest index that was removed because no consumer needed it.
     #[n(1)]
     pub(crate) last_released: Index,
-    /// The highest tombstone that was dropped at its deadline, although a consumer needed it.
+    /// Whether the input was dropped whole, so that `gaps` lacks its names.
     #[n(2)]
-    pub(crate) last_overdue: Index,
+    pub(crate) is_unread: bool,
     /// See [`Gaps::has_kept_by_rule`](crate::retention::Gaps::has_kept_by_rule).
     #[n(3)]
     pub(crate) has_kept_by_rule: bool,

@@ -4,17 +4,25 @@
 //! |---|---|
 //! | `state_filter` | the entries that make up the state of a stream |
 //! | `state_token` | whether a client's cached state is still valid |
-//! | `resume` | whether a reader that is behind can continue |
+//! | `moment` | how all pages of a read show the same state |
+//! | `snapshot`, `feed` | whether a reader that is behind can continue |
+//! | `evidence` | what the log still shows of the removals that concern one query |
 //! | `stream_cache` | recently loaded streams |
 
-mod resume;
+mod evidence;
+mod feed;
+mod moment;
+mod snapshot;
 mod source;
 mod state_filter;
 mod state_token;
 pub mod stream_cache;
 
-pub use resume::{ReaderCopy, Reset, ResumeToken};
+pub use feed::{Feed, FeedGap, ResumeToken, whole_appends};
+pub use moment::Moment;
+pub use snapshot::{Reset, Snapshot};
 pub use source::{FirstMatch, RemoteStreams, Source};
 pub(crate) use source::{first_matches, page_of_matches};
 pub(crate) use state_filter::StreamIndex;
 pub use state_filter::{StateFilter, has_expired_since};
+pub use state_token::StateCheck;

@@ -10,7 +10,7 @@
 use super::source::{Source, first_matches};
 use crate::entry::Entry;
 use crate::history::Range;
-use crate::query::{QueryItem, TermHash, TermQuery};
+use crate::query::{QueryItem, TermHash, TermQuery, covers, wildcard_category};
 use crate::retention::{Floors, TypeFloors};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
@@ -132,6 +132,8 @@ struct Bounds {
 #[derive(Clone, Debug)]
 pub struct StateFilter {
     pub(crate) floors: Arc<Floors>,
+    /// The last index of the log at that moment.
+    pub through: Index,
     /// The streams for which the floors alone do not decide.
     streams: BTreeMap<String, Bounds>,
 }
@@ -150,11 +152,12 @@ fn undecided<'a>(floors: &'a Floors, items: &'a [QueryItem]) -> impl Iterator<It
 
 impl StateFilter {
     /// The filter for a query with these items, if it needs no lookup.
-    pub fn from_floors(floors: &Arc<Floors>, items: &[QueryItem]) -> Option<StateFilter> {
-        undecided(floors, items)
-            .next()
-            .is_none()
-            .then(|| StateFilter { floors: floors.clone(), streams: BTreeMap::new() })
+    pub fn from_floors(floors: &Arc<Floors>, items: &[QueryItem], through: Index) -> Option<StateFilter> {
+        undecided(floors, items).next().is_none().then(|| StateFilter {
+            floors: floors.clone(),
+            through,
+            streams: BTreeMap::new(),
+        })
     }
 
     /// The filter for a query with these items, at the end of the source. For a read, that must not be before
@@ -163,22 +166,79 @@ impl StateFilter {
     /// # Errors
     /// The first error of the source.
     pub fn load<S: Source>(source: &S, items: &[QueryItem]) -> Result<StateFilter, S::Error> {
-        let floors = &source.history().removals.floors;
-        let mut streams = BTreeMap::new();
-        for tag in undecided(floors, items) {
-            if !streams.contains_key(tag) {
-                streams.insert(tag.into(), StreamIndex { source, tag }.bounds(floors)?);
+        StateFilter::with_floors(source, &source.history().removals.floors, items)
+    }
+
+    /// As [`StateFilter::load`], for a source that ends at an earlier moment, with the floors of that moment.
+    ///
+    /// # Errors
+    /// The first error of the source.
+    pub fn with_floors<S: Source>(
+        source: &S,
+        floors: &Arc<Floors>,
+        items: &[QueryItem],
+    ) -> Result<StateFilter, S::Error> {
+        let filter =
+            StateFilter { floors: floors.clone(), through: source.through(), streams: BTreeMap::new() };
+        filter.with_streams(source, undecided(floors, items))
+    }
+
+    /// Looks up the bounds of more streams. The source ends at [`StateFilter::through`].
+    ///
+    /// # Errors
+    /// The first error of the source.
+    pub fn with_streams<'a, S: Source>(
+        mut self,
+        source: &S,
+        tags: impl Iterator<Item = &'a str>,
+    ) -> Result<StateFilter, S::Error> {
+        debug_assert_eq!(source.through(), self.through, "one read has one index");
+        for tag in tags {
+            if !self.streams.contains_key(tag) {
+                self.streams.insert(tag.into(), StreamIndex { source, tag }.bounds(&self.floors)?);
             }
         }
-        Ok(StateFilter { floors: floors.clone(), streams })
+        Ok(self)
+    }
+
+    /// Whether a category of these items may have streams whose state the floors alone do not decide, after this index.
+    pub fn has_undecided_category(&self, items: &[QueryItem], after: Index) -> bool {
+        inject!(CategoryIgnoresItsStreams, return false);
+        let mut categories =
+            items.iter().flat_map(|item| &item.tags).filter(|tag| wildcard_category(tag).is_some());
+        categories.any(|tag| self.may_begin_after(tag, after) || self.floors.highest_type_floor() > after)
+    }
+
+    fn may_begin_after(&self, tag: &str, index: Index) -> bool {
+        self.floors.last_marker(tag) > index
+            || self.floors.of_stream(tag).is_some_and(|floor| floor.keep_last().is_some())
+    }
+
+    /// The streams that [`StateFilter::with_streams`] must add before this entry is matched against a category. A category can have
+    /// any number of streams, so they are looked up as their entries appear.
+    pub fn undecided_streams<'a>(
+        &'a self,
+        items: &'a [QueryItem],
+        index: Index,
+        entry: &'a Entry,
+    ) -> impl Iterator<Item = &'a str> {
+        entry.tags().filter(move |tag| {
+            let is_undecided = self.may_begin_after(tag, index) || self.is_type_expired(tag, index, entry);
+            is_undecided && items.iter().any(|item| item.covers(tag))
+        })
+    }
+
+    fn is_type_expired(&self, tag: &str, index: Index, entry: &Entry) -> bool {
+        entry.event_type().is_some_and(|name| index <= self.floors.type_floor_in(tag, name))
+    }
+
+    fn stream_start(&self, tag: &str) -> Index {
+        self.streams.get(tag).map_or_else(|| self.floors.stream_floor(tag), |bounds| bounds.start)
     }
 
     /// No entry up to this index is in all of the item's streams and categories.
     pub(crate) fn item_start(&self, item: &QueryItem) -> Index {
-        let start = |tag: &String| {
-            self.streams.get(tag).map_or_else(|| self.floors.stream_floor(tag), |bounds| bounds.start)
-        };
-        item.tags.iter().map(start).max().unwrap_or_default()
+        item.tags.iter().map(|tag| self.stream_start(tag)).max().unwrap_or_default()
     }
 
     /// The entries of a type up to this index have expired in one of the item's streams.
@@ -211,13 +271,25 @@ impl StateFilter {
     }
 
     pub(crate) fn matches_item(&self, item: &QueryItem, index: Index, entry: &Entry) -> bool {
-        if entry.is_tombstone() || !item.matches(entry) || index <= self.item_start(item) {
+        if entry.is_tombstone() || !item.matches(entry) {
             return false;
         }
-        let is_type_expired = entry.event_type().is_some_and(|name| index <= self.type_floor(item, name));
-        inject!(StateHidesExpiredHead, return !is_type_expired);
+        if item.tags.is_empty() {
+            return entry.event_type().is_none_or(|name| index > self.floors.type_floor(name));
+        }
         // The head carries the stream's version. A narrower item has no version, and must not depend on entries that it does not
         // match: the default retention may remove those without an error for it.
-        !is_type_expired || item.whole_stream().and_then(|tag| self.streams.get(tag)?.head) == Some(index)
+        let has_heads = item.types.is_empty() && item.tags.len() == 1;
+        inject!(StateHidesExpiredHead, has_heads = false);
+        let is_in_state = |tag: &str| {
+            let is_head =
+                || has_heads && self.streams.get(tag).is_some_and(|bounds| bounds.head == Some(index));
+            index > self.stream_start(tag) && (!self.is_type_expired(tag, index, entry) || is_head())
+        };
+        // The state of a category is the union of the states of its streams.
+        item.tags.iter().all(|wanted| match wildcard_category(wanted) {
+            Some(_) => entry.tags().any(|tag| covers(wanted, tag) && is_in_state(tag)),
+            None => is_in_state(wanted),
+        })
     }
 }

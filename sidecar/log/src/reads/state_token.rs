@@ -2,35 +2,90 @@
 //!
 //! An expected version proves that nobody has appended to a stream or ended it. But a stream also changes without a new version:
 //! an entry expires, is redacted by the erasure of its other stream, or is lost with a file. A stream whose entries can expire one
-//! by one gets no token. Each of the other events changes the token, and apply rejects an append that has an old one.
+//! by one gets no token. A loss or a change of the rules changes the token, and apply rejects an append that has an old one.
+//! Deletions are too frequent for that: the member checks whether one has changed this very stream, in a [`StateCheck`].
 
+use super::source::{Source, first_matches};
+use super::state_filter::StreamIndex;
 use crate::entry::Entry;
-use crate::history::History;
+use crate::history::{History, Range};
+use crate::limits;
+use crate::query::{TermHash, TermQuery};
 use crate::types::Index;
 use crate::types::retention::Lifetime;
+use crate::value::Condition;
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use minicbor::{Decode, Encode};
 
-/// Set in the token of a stream that shares entries with other streams. Any deletion may take a tag from those.
+/// Set in the token of a stream that shares entries with other streams. Only such a stream needs a [`StateCheck`].
 const SHARED: u64 = 1;
+/// A stream with more entries is not examined: its client loads it again.
+const MAX_EXAMINED: usize = 4_096;
 
-impl History {
-    /// The last deletion that the holder of a token must have seen.
-    fn last_relevant_deletion(&self, is_shared: bool) -> Index {
-        inject!(TokenMissesDeletions, return Index(0));
-        if is_shared { self.deletions.last } else { self.removals.last_erasure }
+/// What a member has found of the deletions since a client read a stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct StateCheck {
+    /// It covers the deletions up to this index.
+    #[n(0)]
+    pub(crate) through: Index,
+    /// Whether one has taken a tag or the payload from an entry of the stream.
+    #[n(1)]
+    pub(crate) is_changed: bool,
+    /// The terms of the tombstones that would do so later; at most [`limits::QUERY_TERMS`].
+    #[n(2)]
+    pub(crate) tombstones: Vec<TermHash>,
+}
+
+impl StateCheck {
+    /// Whether a deletion may have changed the state on which the condition was decided.
+    pub(crate) fn is_needed(history: &History, condition: &Condition) -> bool {
+        inject!(TokenMissesDeletions, return false);
+        history.may_have_changed(condition.state_token, condition.state_index)
     }
 
+    /// Reads the stream, for a client that has read it at `seen`.
+    ///
+    /// # Errors
+    /// The first error of the source.
+    pub fn search<S: Source>(source: &S, tag: &str, seen: Index) -> Result<StateCheck, S::Error> {
+        let (stream, through) = (StreamIndex { source, tag }, source.through());
+        let changed = StateCheck { through, is_changed: true, tombstones: Vec::new() };
+        let range = Range { after: stream.start(&source.history().removals.floors)?, through };
+        let indexes = first_matches(source, &TermQuery::of(stream.term()), range, MAX_EXAMINED + 1)?;
+        // An append must not wait for object storage.
+        if indexes.len() > MAX_EXAMINED || indexes.first().is_some_and(|index| source.is_remote(*index)) {
+            return Ok(changed);
+        }
+        let mut tombstones = BTreeSet::new();
+        for index in indexes {
+            let Some(entry) = source.entry(index)?.and_then(|entry| source.view(index, entry)) else {
+                continue;
+            };
+            tombstones.extend(entry.foreign_tombstones(tag, source.hasher()));
+            if entry.changed_by() > seen || tombstones.len() > limits::QUERY_TERMS {
+                return Ok(changed);
+            }
+        }
+        Ok(StateCheck { through, is_changed: false, tombstones: tombstones.into_iter().collect() })
+    }
+}
+
+impl History {
     fn current_token(&self, is_shared: bool) -> u64 {
         let rules = self.removals.rules_changed_at;
         inject!(TokenMissesRules, rules = 0);
-        // Both numbers only rise, so their sum changes whenever one of them does.
-        let changes = rules.wrapping_add(self.last_relevant_deletion(is_shared).0).wrapping_add(1);
-        changes << 1 | u64::from(is_shared)
+        rules.wrapping_add(1) << 1 | u64::from(is_shared)
     }
 
-    /// Whether nothing has happened since this token was given out that could change a state and leave its version. The caller
-    /// checks the default retention, by [`History::missing_match`].
+    /// Whether nothing has happened since this token was given out that could change a state and leave its version.  
     pub fn is_token_current(&self, token: u64) -> bool {
         token == self.current_token(token & SHARED != 0)
+    }
+
+    /// Whether the deletion of another stream may have changed the state with this token, which was read at `index`.
+    pub fn may_have_changed(&self, token: u64, index: Index) -> bool {
+        token & SHARED != 0 && self.deletions.last > index
     }
 
     /// Whether an entry of this type can leave the state of a stream that continues.
@@ -41,17 +96,15 @@ impl History {
         index <= floor.index || !matches!(floor.rule, None | Some(Lifetime::Forever))
     }
 
-    /// The token for these entries of a stream's state, which were read with the deletions up to `through`. `None` if a client
-    /// must not remember them.
+    /// The token for these entries of a stream's state. `None` if a client must not remember them.
     pub fn state_token<'a>(
         &self,
         tag: &str,
         entries: impl Iterator<Item = (Index, &'a Entry)> + Clone,
-        through: Index,
     ) -> Option<u64> {
         let is_shared = entries.clone().any(|(_, entry)| entry.is_shared());
         let types = entries.filter_map(|(index, entry)| Some((entry.event_type()?, index)));
-        self.token_of_types(tag, types, is_shared, through)
+        self.token_of_types(tag, types, is_shared)
     }
 
     /// As [`History::state_token`], given the first index of each type.
@@ -60,15 +113,14 @@ impl History {
         tag: &str,
         mut types: impl Iterator<Item = (&'a str, Index)>,
         is_shared: bool,
-        through: Index,
     ) -> Option<u64> {
         let floors = &self.removals.floors;
         let is_shortened =
             matches!(floors.stream_rule(tag), Some(Lifetime::MaxAge(_) | Lifetime::KeepLast(_)));
         let has_expiring_type =
             !floors.types.is_empty() && types.any(|(name, index)| self.can_expire(name, index));
-        let misses_deletion = self.last_relevant_deletion(is_shared) > through;
-        (!is_shortened && !has_expiring_type && !misses_deletion).then(|| self.current_token(is_shared))
+        (!is_shortened && !has_expiring_type && !floors.is_truncated(tag))
+            .then(|| self.current_token(is_shared))
     }
 
     /// Whether a client that has appended this entry to a stream, with this token, may add it to its state and keep the token.

@@ -42,6 +42,32 @@ impl SystemState {
         index <= self.age_cutoff(self.settings.deduplication_window)
     }
 
+    /// The floors without what has expired within the [removal delay](super::Rules::removal_delay).
+    pub(crate) fn delayed_floors(&self) -> Floors {
+        let mut floors = Floors::clone(&self.history.removals.floors);
+        let delay = self.history.rules.removal_delay();
+        for floor in floors.types.values_mut().chain(floors.categories.values_mut()) {
+            // A floor beyond its rule is from a former one, and must not wait for the new age.
+            if let Some(Lifetime::MaxAge(age)) = floor.rule
+                && floor.index <= self.age_cutoff(age)
+            {
+                floor.index = floor.index.min(self.age_cutoff(age.saturating_add(delay)));
+            }
+        }
+        floors
+    }
+
+    /// The entries up to this index are older than the removal delay.
+    pub(crate) fn settled_index(&self) -> Index {
+        self.age_cutoff(self.history.rules.removal_delay())
+    }
+
+    /// Whether the log has entries beyond its default retention only because they are in streams without a rule.
+    pub fn do_streams_exceed_retention(&self) -> bool {
+        let first = self.history.manifest.files.iter().find_map(|file| file.expiry.first_without_rule);
+        first.is_some_and(|first| first <= self.default_cutoff(1))
+    }
+
     /// Where the floor should be now.
     fn floor_target(&self, floor: &Floor) -> Index {
         match floor.rule {
@@ -109,14 +135,13 @@ impl SystemState {
     /// Brings the floors and the gaps in line with the rules in force.
     pub(crate) fn follow_rules(&mut self) {
         let history = &mut self.history;
-        let truncated = history.truncated_through();
         let before = history.removals.floors.clone();
         let floors = Arc::make_mut(&mut history.removals.floors);
         floors.follow(&history.rules, history.manifest.empty_through());
         floors.note_change(self.last_index);
         let gaps = Arc::make_mut(&mut history.removals.gaps);
         gaps.note_loosened_rules(&before, floors, self.hasher);
-        gaps.follow(floors, truncated, self.hasher);
+        gaps.follow(floors, self.hasher);
         history.removals.rules_changed_at = history.change_count();
     }
 }

@@ -6,6 +6,7 @@
 use super::rules::Rules;
 use crate::entry::JobPosition;
 use crate::limits;
+use crate::query::Query;
 use crate::terms::category_of;
 use crate::types::Index;
 use crate::types::retention::{Lifetime, Rule, Selector};
@@ -40,7 +41,7 @@ pub struct Floor {
     /// The entries up to this index have expired. It only rises, and outlives its rule.
     #[n(0)]
     pub index: Index,
-    /// The most lenient of its rules in force; `None` if it has none.
+    /// The most lenient of its rules in force; `None` if it has none but `truncate`.
     #[n(1)]
     pub rule: Option<Lifetime>,
     /// The streams that expire with the entries up to this index have their markers. It is `index`, except after a loss.
@@ -58,6 +59,9 @@ pub struct Floor {
     /// so that the rule brings nothing back.
     #[n(6)]
     pub(crate) frozen: Option<TypeFloors>,
+    /// Whether all rules in force put this category under the default retention.
+    #[n(7)]
+    pub(crate) is_truncated: bool,
 }
 
 impl Floor {
@@ -85,11 +89,27 @@ pub struct Floors {
     /// The newest expiry marker that may be in a category without a record.
     #[n(4)]
     pub(crate) last_other_marker: Index,
+    /// [`Floor::is_truncated`] of the streams without a record.
+    #[n(5)]
+    pub(crate) are_others_truncated: bool,
+}
+
+fn lifetime_in(set: &[Rule], selects: impl Fn(&Selector) -> bool) -> Option<Lifetime> {
+    set.iter().find(|rule| selects(&rule.selector)).map(|rule| rule.lifetime)
+}
+
+/// Whether every set of rules in force truncates the selected streams, by their own rule or by that for all others.
+fn is_truncated(rules: &Rules, selects: impl Fn(&Selector) -> bool) -> bool {
+    inject!(DefaultRetentionTakesStreams, return true);
+    rules.sets().all(|set| match lifetime_in(set, &selects) {
+        Some(own) => own == Lifetime::Truncate,
+        None => set.contains(&Rule::TRUNCATE_OTHERS),
+    })
 }
 
 /// The lifetime that keeps whatever one of the rules in force keeps. `selects` finds the rule in each set.
 fn most_lenient(rules: &Rules, selects: impl Fn(&Selector) -> bool) -> Option<Lifetime> {
-    let of_set = |set: &[Rule]| set.iter().find(|rule| selects(&rule.selector)).map(|rule| rule.lifetime);
+    let of_set = |set: &[Rule]| lifetime_in(set, &selects).filter(|lifetime| *lifetime != Lifetime::Truncate);
     let mut lenient = of_set(&rules.policy.rules);
     inject!(NoGracePeriod, return lenient);
     for former in &rules.former {
@@ -120,6 +140,24 @@ impl Floors {
     /// The rule of this stream's category.
     pub fn stream_rule(&self, tag: &str) -> Option<Lifetime> {
         self.of_stream(tag)?.rule
+    }
+
+    /// Whether the default retention applies to this stream.
+    pub fn is_truncated(&self, tag: &str) -> bool {
+        self.of_stream(tag).map_or(self.are_others_truncated, |floor| floor.is_truncated)
+    }
+
+    /// A stream or category of the query whose matches the default retention may remove. Such a query has no exact state.
+    pub fn truncated_stream<'a>(&self, query: &'a Query) -> Option<&'a str> {
+        let has_rule = |name: &String| self.types.get(name).is_some_and(|floor| floor.rule.is_some());
+        for item in &query.items {
+            let is_kept_by_type = !item.types.is_empty() && item.types.iter().all(has_rule);
+            let is_kept_by_stream = item.tags.iter().any(|tag| !self.is_truncated(tag));
+            if !is_kept_by_type && !is_kept_by_stream && !item.tags.is_empty() {
+                return Some(&item.tags[0]);
+            }
+        }
+        None
     }
 
     /// Whether the state of this stream is its last entry, as for the row of a table.
@@ -199,6 +237,7 @@ impl Floors {
                     let new = Floor { last_marker: self.last_other_marker, ..Floor::default() };
                     self.categories.entry(name.clone()).or_insert(new);
                 }
+                Selector::OtherStreams => {}
             }
         }
         for (name, floor) in &mut self.types {
@@ -212,6 +251,7 @@ impl Floors {
         for (name, floor) in &mut self.categories {
             let selects = |selector: &Selector| matches!(selector, Selector::Category(own) if own == name);
             let rule = most_lenient(rules, selects);
+            floor.is_truncated = is_truncated(rules, selects);
             if floor.rule.is_none() && rule.is_some() {
                 // The default retention may have removed the entries for which a stream was passed over.
                 floor.age_scanned = Index(0);
@@ -228,9 +268,14 @@ impl Floors {
                 floor.frozen = None;
             }
         }
+        let are_others_truncated = is_truncated(rules, |_| false);
+        self.are_others_truncated = are_others_truncated;
         inject!(FloorEndsWithItsRule, empty_through = Index(u64::MAX));
-        let is_obsolete =
-            |_: &String, floor: &mut Floor| floor.rule.is_none() && floor.index <= empty_through;
+        let is_obsolete = |_: &String, floor: &mut Floor| {
+            floor.rule.is_none()
+                && floor.index <= empty_through
+                && (!floor.is_truncated || are_others_truncated)
+        };
         self.types.retain(|name, floor| !is_obsolete(name, floor));
         for (_, floor) in self.categories.extract_if(.., is_obsolete) {
             self.last_other_marker = self.last_other_marker.max(floor.last_marker);

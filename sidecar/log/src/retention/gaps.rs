@@ -8,7 +8,7 @@ use crate::limits;
 use crate::query::{Query, TermQuery};
 use crate::terms::{TermHash, TermHasher, category_of};
 use crate::types::Index;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
 
@@ -37,6 +37,26 @@ pub(crate) struct Gap {
     /// The manifest's `change_count` after the last removal of an expired entry or an expiry marker.
     #[n(7)]
     pub(crate) stamp: u64,
+    /// Removed by the default retention. Types and categories share the record of all other names, so each kind has its own field:
+    /// otherwise entries without tags would stop the readers of streams.
+    #[n(8)]
+    pub(crate) truncated_type: Index,
+    #[n(9)]
+    pub(crate) truncated_stream: Index,
+    /// Removed by any rule, so that a copy cannot be rebuilt.
+    #[n(10)]
+    pub(crate) by_rule: Index,
+    /// Removed at or below the floor of this name.
+    #[n(11)]
+    pub(crate) below_floor: Index,
+    /// The other removed entries were hidden when the log ended here. A read at an earlier index may need them.
+    #[n(12)]
+    pub(crate) hidden_at: Index,
+    /// Purged after a deletion that was no erasure, and the highest index of such a deletion.
+    #[n(13)]
+    pub(crate) deleted: Index,
+    #[n(14)]
+    pub(crate) deleted_by: Index,
 }
 
 impl Gap {
@@ -53,6 +73,13 @@ impl Gap {
         self.tombstone = self.tombstone.max(other.tombstone);
         self.redaction_marker = self.redaction_marker.max(other.redaction_marker);
         self.stamp = self.stamp.max(other.stamp);
+        self.truncated_type = self.truncated_type.max(other.truncated_type);
+        self.truncated_stream = self.truncated_stream.max(other.truncated_stream);
+        self.by_rule = self.by_rule.max(other.by_rule);
+        self.below_floor = self.below_floor.max(other.below_floor);
+        self.hidden_at = self.hidden_at.max(other.hidden_at);
+        self.deleted = self.deleted.max(other.deleted);
+        self.deleted_by = self.deleted_by.max(other.deleted_by);
     }
 
     fn stamped(self, stamp: u64) -> Gap {
@@ -75,7 +102,7 @@ pub(crate) struct GapTable {
 }
 
 impl GapTable {
-    fn get(&self, name: TermHash) -> Gap {
+    pub(crate) fn get(&self, name: TermHash) -> Gap {
         self.records.get(&name).copied().unwrap_or(self.others)
     }
 
@@ -166,10 +193,9 @@ impl ItemNames {
 pub struct Gaps {
     #[n(0)]
     pub(crate) table: GapTable,
-    /// For each name with a rule: the default retention may have removed its entries up to this index, before it had the rule.
-    /// It is 0 once an administrator has accepted that.
+    /// The names that have rules, and so always have their own records.
     #[n(1)]
-    pub(crate) protected_after: BTreeMap<TermHash, Index>,
+    with_rules: BTreeSet<TermHash>,
     /// The highest index that the default retention has removed. `None` until the first loss: the manifest's watermark, which
     /// counts losses too, is the same until then.
     #[n(2)]
@@ -183,7 +209,7 @@ pub struct Gaps {
     /// The ids of the queues that had no unfinished job among those entries.
     #[n(5)]
     pub(crate) spared_queues: Vec<u64>,
-    /// Whether a rule has kept an entry that the default retention would have removed, or may yet remove.
+    /// Whether a rule or a stream has kept an entry that the default retention would have removed, or may yet remove.
     #[n(6)]
     pub has_kept_by_rule: bool,
 }
@@ -197,7 +223,7 @@ impl Gaps {
         // The task had no room for some names. They can be any that have no rule.
         let unnamed = removed.others.stamped(stamp);
         for (name, gap) in &mut self.table.records {
-            if !self.protected_after.contains_key(name) && !removed.records.contains_key(name) {
+            if !self.with_rules.contains(name) && !removed.records.contains_key(name) {
                 gap.join(unnamed);
             }
         }
@@ -237,17 +263,20 @@ impl Gaps {
         of_any_type.map(|item| item.bound(|name| self.table.get(name).hole)).max().unwrap_or_default()
     }
 
-    /// Follows a change of the rules, in a log from which the default retention has removed entries up to `truncated`.
-    pub(crate) fn follow(&mut self, floors: &Floors, truncated: Index, hasher: TermHasher) {
-        inject!(LateRuleHidesTruncation, truncated = Index(0));
+    /// Follows a change of the rules.
+    pub(crate) fn follow(&mut self, floors: &Floors, hasher: TermHasher) {
         let types = floors.types.iter().map(|(name, floor)| (hasher.event_type(name), floor));
         let categories = floors.categories.iter().map(|(name, floor)| (hasher.category(name), floor));
-        let mut former = core::mem::take(&mut self.protected_after);
-        for (name, _) in types.chain(categories).filter(|(_, floor)| floor.rule.is_some()) {
-            self.protected_after.insert(name, former.remove(&name).unwrap_or(truncated));
+        let mut former = core::mem::take(&mut self.with_rules);
+        for (name, _) in
+            types.chain(categories).filter(|(_, floor)| floor.rule.is_some() || floor.is_truncated)
+        {
+            former.remove(&name);
+            self.with_rules.insert(name);
             self.table.add(name, true, Gap::default());
+            inject!(LateRuleHidesTruncation, self.accept_truncation(name));
         }
-        for name in former.into_keys() {
+        for name in former {
             if let Some(gap) = self.table.records.remove(&name) {
                 self.table.add(name, false, gap);
             }
@@ -259,7 +288,47 @@ impl Gaps {
         if names.matches_all() {
             return truncated;
         }
-        names.highest(|item| item.bound(|name| self.protected_after.get(&name).copied().unwrap_or(truncated)))
+        names.highest(|item| {
+            let by_type = item.types.iter().map(|name| self.table.get(*name).truncated_type).max();
+            let by_stream = item.categories.iter().map(|name| self.table.get(*name).truncated_stream);
+            by_stream.chain(by_type).min().unwrap_or_default()
+        })
+    }
+
+    /// Records a removal that may concern any name.
+    pub(crate) fn add_to_all(&mut self, gap: Gap) {
+        self.table.records.values_mut().for_each(|record| record.join(gap));
+        self.table.others.join(gap);
+    }
+
+    /// Lets the readers of a name do without what the default retention has removed so far. In a full table, it needs a rule.
+    pub(crate) fn accept_truncation(&mut self, name: TermHash) {
+        self.table.add(name, false, Gap::default());
+        if let Some(gap) = self.table.records.get_mut(&name) {
+            (gap.truncated_type, gap.truncated_stream) = (Index(0), Index(0));
+        }
+    }
+
+    /// Whether a rule may have removed a match.
+    pub(crate) fn has_removed_by_rule(&self, names: &Footprint) -> bool {
+        if names.matches_all() {
+            return self.table.records.values().chain([&self.table.others]).any(|gap| gap.by_rule > Index(0));
+        }
+        names.highest(|item| item.bound(|name| self.table.get(name).by_rule)) > Index(0)
+    }
+
+    /// For each item of which a match after `after` may have been removed or changed: the gaps of its categories, or else of its types.
+    pub(crate) fn of_items_after(&self, names: &Footprint, after: Index) -> Vec<Gap> {
+        if names.matches_all() {
+            return Vec::from([self.table.any_stream]);
+        }
+        let mut gaps = Vec::new();
+        for item in names.items.iter().filter(|item| item.bound(|name| self.table.get(name).changed) > after)
+        {
+            let deciding = if item.categories.is_empty() { &item.types } else { &item.categories };
+            gaps.extend(deciding.iter().map(|name| self.table.get(*name)));
+        }
+        gaps
     }
 
     /// The highest index at which a task may have removed or changed a match of a query that has items.
@@ -285,8 +354,14 @@ impl Gaps {
 
     /// The gaps of all categories whose tombstones and markers the query gets. With `has_notices`, an item of only types gets all.
     pub(crate) fn dropped_markers(&self, names: &Footprint, has_notices: bool, since: Option<u64>) -> Gap {
-        let gets_all =
-            names.matches_all() || has_notices && names.items.iter().any(|item| item.categories.is_empty());
+        // A tombstone outlives the entries that it concerns. If a type has lost none, no dropped tombstone was about it.
+        let has_lost_entries = |name: &TermHash| {
+            let gap = self.table.get(*name);
+            gap.changed.max(gap.truncated_type).max(self.lost_through) > Index(0)
+        };
+        let may_be_in_any_stream =
+            |item: &ItemNames| item.categories.is_empty() && item.types.iter().any(has_lost_entries);
+        let gets_all = names.matches_all() || has_notices && names.items.iter().any(may_be_in_any_stream);
         let named = names.items.iter().flat_map(|item| &item.categories).map(|name| self.table.get(*name));
         let mut all = Gap::default();
         for gap in named.chain(gets_all.then_some(self.table.any_stream)) {

@@ -139,7 +139,7 @@ impl SystemState {
     }
 
     /// The index after which no deletion is purged. A replica must apply the deleted entries, so checkpoints hold a purge. A
-    /// consumer never gets those entries, and holds only the tombstones.
+    /// consumer holds only the tombstones, and gets an error if it has missed the entries.
     pub(crate) fn purge_hold(&self) -> Index {
         let limits = self.checkpoints.holds().map(|(_, owner, index)| self.reader_limit(owner, index));
         limits.fold(self.last_index, Index::min)

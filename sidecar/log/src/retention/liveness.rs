@@ -25,6 +25,9 @@ pub struct Liveness {
     /// The default retention keeps the entries after this index.
     #[n(3)]
     pub(crate) default_cutoff: Index,
+    /// See [`Rules::removal_delay`].
+    #[n(4)]
+    pub(crate) removal_delay: Duration,
 }
 
 /// What retention does with an entry. The order of the variants matters: an entry in several streams gets the greatest of their
@@ -40,7 +43,7 @@ pub(crate) enum Decision {
     ExpiredByDefault,
     /// Kept until its stream has more entries, or a tombstone.
     KeptByStream,
-    /// As `KeptByStream`, or until the default retention passes it: it has expired by its type, but is the head of a stream without
+    /// As `KeptByStream`, but its stream is likely to end soon: it has expired by its type, but is the head of a stream without
     /// a rule.
     KeptAsHead,
     /// Kept until the log time `expiry`, at which it reaches this age.
@@ -49,6 +52,8 @@ pub(crate) enum Decision {
         age: Duration,
     },
     KeptByDefault,
+    /// Kept only because it is in a stream that has no rule.
+    KeptWithoutRule,
     /// Kept until the rules change.
     Kept,
 }
@@ -82,7 +87,8 @@ impl Liveness {
     /// Keeps an entry that is above its floor. If the floor is late, the file is due again as soon as the floor has risen.
     fn keep_until_floor(&self, index: Index, age: Duration) -> Decision {
         inject!(FileDropsByAge, return self.keep_for(index, age).unwrap_or(Decision::ExpiredWithStream));
-        self.keep_for(index, age).unwrap_or(Decision::KeptUntil { expiry: self.now, age: Duration::ZERO })
+        self.keep_for(index, age.saturating_add(self.removal_delay))
+            .unwrap_or(Decision::KeptUntil { expiry: self.now, age: Duration::ZERO })
     }
 
     fn by_default(&self, index: Index) -> Decision {
@@ -141,8 +147,10 @@ impl Liveness {
             Some(Lifetime::MaxAge(age)) => self.keep_until_floor(index, age),
             Some(Lifetime::Forever) if !is_type_expired => Decision::Kept,
             Some(_) => Decision::KeptByStream,
-            None if is_type_expired && index > self.default_cutoff => Decision::KeptAsHead,
-            None => self.by_default(index),
+            None if floors.is_truncated(tag) && index <= self.default_cutoff => Decision::ExpiredByDefault,
+            None if is_type_expired => Decision::KeptAsHead,
+            None if floors.is_truncated(tag) => Decision::KeptByDefault,
+            None => Decision::KeptWithoutRule,
         }
     }
 }

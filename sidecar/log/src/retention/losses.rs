@@ -39,7 +39,7 @@ impl SystemState {
         let gaps = Arc::make_mut(&mut self.history.removals.gaps);
         let types = loss.types.iter().map(|name| self.hasher.event_type(name));
         for name in types.chain(loss.categories.iter().map(|name| self.hasher.category(name))) {
-            gaps.protected_after.entry(name).and_modify(|index| *index = Index(0));
+            gaps.accept_truncation(name);
         }
         if loss.lost_files {
             gaps.unaccepted_loss = Index(0);

@@ -61,18 +61,18 @@ impl Preview {
 
     /// The position of the rule for a stream.
     fn stream_rule(&self, tag: &str) -> Option<usize> {
-        let category = category_of(tag)?;
-        self.policy
-            .rules
-            .iter()
-            .position(|rule| matches!(&rule.selector, Selector::Category(name) if name == category))
+        let (rules, category) = (&self.policy.rules, category_of(tag));
+        let own = rules.iter().position(
+            |rule| matches!(&rule.selector, Selector::Category(name) if Some(name.as_str()) == category),
+        );
+        own.or_else(|| rules.iter().position(|rule| rule.selector == Selector::OtherStreams))
     }
 
     /// The position of the rule for a type.
     fn type_rule(&self, event_type: &str) -> Option<usize> {
         self.policy.rules.iter().position(|rule| match &rule.selector {
             Selector::Types(types) => types.iter().any(|name| name == event_type),
-            Selector::Category(_) => false,
+            Selector::Category(_) | Selector::OtherStreams => false,
         })
     }
 }
@@ -160,7 +160,7 @@ impl Planner<'_> {
     fn decide(&self, index: Index, entry: &Entry, age: Duration) -> Verdict {
         let by_default = if index > self.default_cutoff { Verdict::Kept } else { Verdict::RemovedByDefault };
         let by_stream = |tag| {
-            self.preview.stream_rule(tag).map_or(by_default, |rule| self.apply_rule(rule, tag, index, age))
+            self.preview.stream_rule(tag).map_or(Verdict::Kept, |rule| self.apply_rule(rule, tag, index, age))
         };
         let Some(rule) = entry.event_type().and_then(|name| self.preview.type_rule(name)) else {
             return entry.tags().map(by_stream).max().unwrap_or(by_default);
@@ -179,6 +179,7 @@ impl Planner<'_> {
         let stream = || self.streams.get(&name_digest(tag.as_bytes()));
         let is_removed = match self.preview.policy.rules[rule].lifetime {
             Lifetime::Forever => false,
+            Lifetime::Truncate => index <= self.default_cutoff,
             Lifetime::MaxAge(max_age) => age >= max_age,
             // The rule may not be in force yet, so an idle stream may have no marker.
             Lifetime::MaxIdle(idle) => stream().is_some_and(|stream| {

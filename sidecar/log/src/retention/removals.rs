@@ -28,4 +28,10 @@ pub struct Removals {
     /// [`History::change_count`](crate::history::History::change_count) after the last change of the rules in force, or the last loss.
     #[n(5)]
     pub(crate) rules_changed_at: u64,
+    /// Whether the log has ever had an entry with a tag. From then on, slots cannot be dropped unread.
+    #[n(6)]
+    pub(crate) has_streams: bool,
+    /// Whether it has ever had an entry with a type.
+    #[n(7)]
+    pub(crate) has_types: bool,
 }

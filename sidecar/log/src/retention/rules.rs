@@ -43,7 +43,7 @@ impl Rules {
         core::iter::once(&self.policy.rules[..]).chain(self.former.iter().map(|former| &former.rules[..]))
     }
 
-    /// Whether only the default retention is in force.
+    /// Whether no rule is in force.
     pub fn is_empty(&self) -> bool {
         self.sets().all(<[Rule]>::is_empty)
     }
@@ -58,9 +58,16 @@ impl Rules {
         let age = |rule: &Rule| match rule.lifetime {
             Lifetime::MaxAge(age) | Lifetime::MaxIdle(age) => Some(age),
             Lifetime::KeepLast(_) => Some(Duration::from_secs(3_600)),
-            Lifetime::Forever => None,
+            Lifetime::Forever | Lifetime::Truncate => None,
         };
         self.policy.rules.iter().filter_map(age).min()
+    }
+
+    /// For how long seals and rewrites spare an entry after it has expired, so that a read of several pages can finish. That is a
+    /// minute, unless the rules work on a shorter scale.
+    pub(crate) fn removal_delay(&self) -> Duration {
+        let part_of_age = self.shortest_age().unwrap_or_default() / 8;
+        Duration::from_mins(1).min(self.policy.grace_period).min(part_of_age)
     }
 
     /// Starts the grace period of the current rules and this default retention.

@@ -152,6 +152,8 @@ pub(crate) struct Context {
     pub(crate) archived: Index,
     /// See [`JobFilter::earlier_deletions`](crate::queues::JobFilter::earlier_deletions).
     pub(crate) unfollowed_deletion: Index,
+    /// See [`History::purging_through`].
+    pub(crate) purging_through: Index,
     pub(crate) last_index: Index,
 }
 
@@ -435,6 +437,7 @@ impl SystemState {
             limits: self.settings.limits,
             min_reader_position: manifest.min_reader_position(),
             last_changed: manifest.last_changed,
+            purging_through: self.history.purging_through(),
             unfollowed_deletion: if self.has_unfollowed_deletions() {
                 self.history.deletions.last
             } else {

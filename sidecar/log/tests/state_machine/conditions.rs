@@ -26,6 +26,7 @@ pub(super) fn conditional(tags: &[&str], after: u64, retained_only: bool) -> App
         retained_only,
         exact: false,
         state_token: 0,
+        state_index: Index(0),
     }))
 }
 
@@ -39,6 +40,7 @@ pub(super) fn versioned(stream: &str, version: u64) -> Append {
         retained_only: false,
         exact: true,
         state_token: 0,
+        state_index: Index(0),
     }))
 }
 

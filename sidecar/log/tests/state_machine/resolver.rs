@@ -27,6 +27,7 @@ fn checked(state: &SystemState, conflict: Option<Index>) -> SearchResult {
         IndexCheck { change_count: 0, through: state.last_index(), conflict },
         Vec::new(),
         None,
+        None,
     )
 }
 

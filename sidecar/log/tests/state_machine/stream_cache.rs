@@ -16,7 +16,11 @@ fn load(cache: &mut StreamCache, tag: &str, bytes: usize) -> bool {
     if !is_hit && cache.reserve(tag) {
         let entries =
             [(Index(1), LogEntry { time: None, entry: Entry::from(bytes::Bytes::from(vec![0; bytes])) })];
-        cache.fill(tag, CachedStream::new(&entries, &history, Index(1), encode), Index(1));
+        cache.fill(
+            tag,
+            CachedStream::new(tag, &entries, &history, synod_log::query::TermHasher::PLACEHOLDER, encode),
+            Index(1),
+        );
     }
     cache.check_invariants().unwrap();
     is_hit

@@ -177,13 +177,7 @@ async fn consumer_and_queue_beyond_their_hold_are_compacted() {
     wait_for_trim(&app).await;
     // An application does this whenever it starts.
     app.register("view").await.unwrap();
-    let first = async {
-        app.subscribe(subscribe_request::Start::Consumer(app.own("view")))
-            .await?
-            .message()
-            .await
-            .map_err(to_failure)
-    };
+    let first = async { app.subscribe_as("view").await?.message().await.map_err(to_failure) };
     assert_eq!([reason(first.await), reason(app.claim(1).await)], [Reason::Compacted.into(); 2]);
     let listed: ListQueuesResponse =
         app.call("Queues/ListQueues", ListQueuesRequest::default()).await.unwrap();
@@ -321,13 +315,7 @@ async fn consumer_that_a_rule_has_passed_is_compacted_until_a_seek() {
     crate::history::set_retention(&lab.secured.cluster, rules).await;
     app.register("view").await.unwrap();
     app.append(append_of("job", 1)).await.unwrap();
-    let subscribe = async || {
-        app.subscribe(subscribe_request::Start::Consumer(app.own("view")))
-            .await?
-            .message()
-            .await
-            .map_err(to_failure)
-    };
+    let subscribe = async || app.subscribe_as("view").await?.message().await.map_err(to_failure);
     let failure = until("the entry expires", || async { subscribe().await.err().ok_or(()) }).await;
     let advance = app
         .call::<()>("Consumers/AdvanceConsumer", AdvanceConsumerRequest { name: app.own("view"), index: 1 })

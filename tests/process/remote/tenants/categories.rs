@@ -285,10 +285,7 @@ async fn erasure_in_another_category_is_reported_without_its_name() {
         end: Some(subscribe_request::End::Tail(AtTail {})),
         ..SubscribeRequest::default()
     };
-    let entries = shop.call::<SubscribeResponse>("Log/Subscribe", request).await.unwrap().entries;
-    assert!(
-        matches!(&entries[..], [marker] if marker.redaction_marker && marker.tags == ["order:2"]),
-        "{entries:?}"
-    );
+    let entries = shop.call::<SubscribeResponse>("Log/Subscribe", request).await.unwrap().redacted;
+    assert!(matches!(&entries[..], [entry] if entry.redacted && entry.tags == ["order:2"]), "{entries:?}");
     assert!(!format!("{entries:?}").contains("salary"));
 }

@@ -49,6 +49,7 @@ impl Lab {
         };
         let lab =
             Lab { secured: SecuredCluster::start_prepared(count, 0, grants, prepare).await, _mounts: mounts };
+        crate::history::truncate_streams(&lab.members()[0]);
         // Recent keys hold back retention for the length of the window, whoever has sent them.
         let settings = ["settings", "--retain-bytes=1MiB", "--session-rows=64", "--deduplication-window=0s"];
         let output = lab.members()[0].admin(&settings);
@@ -232,7 +233,19 @@ impl Tenant {
         &self,
         start: subscribe_request::Start,
     ) -> Outcome<tonic::Streaming<SubscribeResponse>> {
-        let request = self.request(SubscribeRequest { start: Some(start), ..SubscribeRequest::default() });
+        self.subscribe_with(SubscribeRequest { start: Some(start), ..SubscribeRequest::default() }).await
+    }
+
+    async fn subscribe_as(&self, consumer: &str) -> Outcome<tonic::Streaming<SubscribeResponse>> {
+        self.subscribe_with(SubscribeRequest { consumer: self.own(consumer), ..SubscribeRequest::default() })
+            .await
+    }
+
+    async fn subscribe_with(
+        &self,
+        request: SubscribeRequest,
+    ) -> Outcome<tonic::Streaming<SubscribeResponse>> {
+        let request = self.request(request);
         Ok(log_client::LogClient::new(self.channel.clone())
             .subscribe(request)
             .await

@@ -529,6 +529,11 @@ pub enum SpaceAction {
         /// The consumer's name.
         name: String,
     },
+    /// An administrator puts all streams under the default retention.
+    TruncateStreams {
+        /// The id of the request.
+        request: u64,
+    },
     /// An administrator lowers the retention to one entry.
     RetainOne {
         /// The id of the request.

@@ -186,6 +186,11 @@ impl<'a> LogView<'a> {
         Some(LogView { history, parts, through, tombstones: OnceCell::new(), is_first_search: false })
     }
 
+    /// The same storage, for a search that ends at an earlier index.
+    pub fn through_index(&self, through: Index) -> LogView<'a> {
+        LogView { through, parts: self.parts.clone(), tombstones: OnceCell::new(), ..*self }
+    }
+
     fn get(&self, index: Index) -> Option<&'a IndexedEntry> {
         let (segment, _) = self.parts.iter().find(|(_, range)| range.contains(index))?;
         segment.entries.get(&index)

@@ -29,6 +29,8 @@ pub struct StreamModel {
     expired_types: BTreeMap<String, Index>,
     now: Duration,
     rules: Vec<Rule>,
+    /// Every rule that was ever set.
+    all_rules: Vec<Rule>,
     /// Former rules, each with the end of its grace period.
     former: Vec<(Vec<Rule>, Duration)>,
 }
@@ -45,6 +47,7 @@ impl StreamModel {
     /// Replaces the rules. The former ones still protect their entries for the grace period, unless the new ones only add
     /// `keep: forever`.
     pub fn set_rules(&mut self, rules: &[Rule], grace_period: Duration) {
+        self.all_rules.extend_from_slice(rules);
         let former = std::mem::replace(&mut self.rules, rules.to_vec());
         let only_keeps_more = former.iter().all(|rule| rules.contains(rule))
             && rules.iter().all(|rule| rule.lifetime == Lifetime::Forever || former.contains(rule));
@@ -60,10 +63,20 @@ impl StreamModel {
         sets.map(|rules| Some(rules.iter().find(|rule| selects(&rule.selector))?.lifetime)).collect()
     }
 
-    /// The rules in force for a stream, the current one first.
+    /// The rules in force for a stream, the current one first. `truncate` counts as none.
     pub fn stream_rules(&self, tag: &str) -> Vec<Option<Lifetime>> {
         let category = tag.split_once(':').unwrap_or_default().0;
-        self.lifetimes(|selector| matches!(selector, Selector::Category(name) if name == category))
+        let rules =
+            self.lifetimes(|selector| matches!(selector, Selector::Category(name) if name == category));
+        rules.into_iter().map(|rule| rule.filter(|lifetime| *lifetime != Lifetime::Truncate)).collect()
+    }
+
+    /// Whether all rules in force let the default retention remove entries of this stream.
+    pub fn may_be_truncated(&self, tag: &str) -> bool {
+        let category = tag.split_once(':').unwrap_or_default().0;
+        let own = self.lifetimes(|selector| matches!(selector, Selector::Category(name) if name == category));
+        let others = self.lifetimes(|selector| *selector == Selector::OtherStreams);
+        own.into_iter().zip(others).all(|(own, others)| own.or(others) == Some(Lifetime::Truncate))
     }
 
     /// The rules in force for a type, the current one first.
@@ -81,6 +94,14 @@ impl StreamModel {
     /// Whether any rule in force gives this stream a `keepLast`.
     pub fn has_keep_last(&self, tag: &str) -> bool {
         self.stream_rules(tag).iter().any(|rule| matches!(rule, Some(Lifetime::KeepLast(_))))
+    }
+
+    /// Whether this stream has a `keepLast`, or has ever had one.
+    pub fn has_had_keep_last(&self, tag: &str) -> bool {
+        let own = Selector::Category(tag.split_once(':').unwrap_or_default().0.into());
+        self.all_rules
+            .iter()
+            .any(|rule| rule.selector == own && matches!(rule.lifetime, Lifetime::KeepLast(_)))
     }
 
     /// Whether an entry from this log time has reached the `maxAge` of all these rules.
@@ -221,17 +242,20 @@ impl StreamModel {
         self.visible(tag).iter().map(|event| event.index).collect()
     }
 
-    /// What a load returns of the entries that are in all these streams, at least one, and have one of these types, if any are given.
+    /// What a load returns of the entries that are in all these streams or categories, at least one, and have one of these types, if
+    /// any are given. The state of a category, such as `order:*`, is the union of the states of its streams.
     pub fn matches(&self, tags: &[String], types: &[String]) -> Vec<Index> {
-        if tags.iter().all(|tag| *tag == tags[0]) && types.is_empty() {
-            return self.state(&tags[0]);
-        }
+        let has_heads = tags.iter().all(|tag| *tag == tags[0]) && types.is_empty();
         let is_match = |event: &&Event| {
-            !event.is_type_expired && (types.is_empty() || types.contains(&event.event_type))
+            (has_heads || !event.is_type_expired) && (types.is_empty() || types.contains(&event.event_type))
         };
-        let in_stream = |tag: &String| {
-            BTreeSet::from_iter(self.visible(tag).into_iter().filter(is_match).map(|event| event.index))
+        let in_streams = |wanted: &String| {
+            let is_wanted = |tag: &&String| {
+                wanted.strip_suffix('*').map_or(*tag == wanted, |prefix| tag.starts_with(prefix))
+            };
+            let events = self.streams.keys().filter(is_wanted).flat_map(|tag| self.visible(tag));
+            BTreeSet::from_iter(events.filter(is_match).map(|event| event.index))
         };
-        Vec::from_iter(tags.iter().map(in_stream).reduce(|all, next| &all & &next).unwrap_or_default())
+        Vec::from_iter(tags.iter().map(in_streams).reduce(|all, next| &all & &next).unwrap_or_default())
     }
 }

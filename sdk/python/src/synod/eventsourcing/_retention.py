@@ -19,13 +19,14 @@ def check_retention(client: Client, category: str) -> None:
     client.tail()
     connection = client._connection
     status, _ = connection.retry(connection.status, None)
-    for rule in status.history.policy.rules:
-        if rule.forever:
+    rules = {rule.category: rule for rule in status.history.policy.rules if not rule.types}
+    tracking = f"{category}.tracking"
+    for name in (category, f"{category}.dcb", tracking):
+        # A rule without a category covers all that have none of their own.
+        rule = rules.get(name, rules.get(""))
+        if rule is None or rule.forever or (name == tracking and rule.keep_last):
             continue
-        removes_events = rule.category in (category, f"{category}.dcb")
-        removes_position = rule.category == f"{category}.tracking" and not rule.keep_last
-        if removes_events or removes_position:
-            raise ProgrammingError(
-                f"the retention rule for the category {rule.category} removes entries that the application needs: "
-                f"replace it with {{category: {rule.category}, keep: forever}}"
-            )
+        raise ProgrammingError(
+            f"the retention rule for the category {name} removes entries that the application needs: "
+            f"give it the rule {{category: {name}, keep: forever}}"
+        )

@@ -202,7 +202,7 @@ class StatusResponse(_message.Message):
     def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: bool = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ..., unreachable_leader: _Optional[int] = ..., behind: bool = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
-    __slots__ = ("files", "bytes", "sealed_through", "compacted_through", "removed_through", "policy", "grace_left_ms", "purge", "missing_files", "tiering")
+    __slots__ = ("files", "bytes", "sealed_through", "compacted_through", "removed_through", "policy", "grace_left_ms", "purge", "missing_files", "tiering", "streams_exceed_retention")
     FILES_FIELD_NUMBER: _ClassVar[int]
     BYTES_FIELD_NUMBER: _ClassVar[int]
     SEALED_THROUGH_FIELD_NUMBER: _ClassVar[int]
@@ -213,6 +213,7 @@ class HistoryStatus(_message.Message):
     PURGE_FIELD_NUMBER: _ClassVar[int]
     MISSING_FILES_FIELD_NUMBER: _ClassVar[int]
     TIERING_FIELD_NUMBER: _ClassVar[int]
+    STREAMS_EXCEED_RETENTION_FIELD_NUMBER: _ClassVar[int]
     files: int
     bytes: int
     sealed_through: int
@@ -223,7 +224,8 @@ class HistoryStatus(_message.Message):
     purge: PurgeStatus
     missing_files: _containers.RepeatedCompositeFieldContainer[MissingFile]
     tiering: TieringStatus
-    def __init__(self, files: _Optional[int] = ..., bytes: _Optional[int] = ..., sealed_through: _Optional[int] = ..., compacted_through: _Optional[int] = ..., removed_through: _Optional[int] = ..., policy: _Optional[_Union[RetentionPolicy, _Mapping]] = ..., grace_left_ms: _Optional[int] = ..., purge: _Optional[_Union[PurgeStatus, _Mapping]] = ..., missing_files: _Optional[_Iterable[_Union[MissingFile, _Mapping]]] = ..., tiering: _Optional[_Union[TieringStatus, _Mapping]] = ...) -> None: ...
+    streams_exceed_retention: bool
+    def __init__(self, files: _Optional[int] = ..., bytes: _Optional[int] = ..., sealed_through: _Optional[int] = ..., compacted_through: _Optional[int] = ..., removed_through: _Optional[int] = ..., policy: _Optional[_Union[RetentionPolicy, _Mapping]] = ..., grace_left_ms: _Optional[int] = ..., purge: _Optional[_Union[PurgeStatus, _Mapping]] = ..., missing_files: _Optional[_Iterable[_Union[MissingFile, _Mapping]]] = ..., tiering: _Optional[_Union[TieringStatus, _Mapping]] = ..., streams_exceed_retention: bool = ...) -> None: ...
 
 class TieringStatus(_message.Message):
     __slots__ = ("enabled", "local_bytes_limit", "local_files", "local_bytes", "remote_files", "remote_bytes", "unverified_bytes", "recalling", "depends_on_archive", "damaged_files", "table_bytes", "evicted_bytes")
@@ -306,20 +308,22 @@ class RetentionPolicy(_message.Message):
     def __init__(self, rules: _Optional[_Iterable[_Union[RetentionRule, _Mapping]]] = ..., grace_period_ms: _Optional[int] = ..., purge_within_ms: _Optional[int] = ...) -> None: ...
 
 class RetentionRule(_message.Message):
-    __slots__ = ("types", "category", "max_age_ms", "max_idle_ms", "keep_last", "forever")
+    __slots__ = ("types", "category", "max_age_ms", "max_idle_ms", "keep_last", "forever", "truncate")
     TYPES_FIELD_NUMBER: _ClassVar[int]
     CATEGORY_FIELD_NUMBER: _ClassVar[int]
     MAX_AGE_MS_FIELD_NUMBER: _ClassVar[int]
     MAX_IDLE_MS_FIELD_NUMBER: _ClassVar[int]
     KEEP_LAST_FIELD_NUMBER: _ClassVar[int]
     FOREVER_FIELD_NUMBER: _ClassVar[int]
+    TRUNCATE_FIELD_NUMBER: _ClassVar[int]
     types: _containers.RepeatedScalarFieldContainer[str]
     category: str
     max_age_ms: int
     max_idle_ms: int
     keep_last: int
     forever: bool
-    def __init__(self, types: _Optional[_Iterable[str]] = ..., category: _Optional[str] = ..., max_age_ms: _Optional[int] = ..., max_idle_ms: _Optional[int] = ..., keep_last: _Optional[int] = ..., forever: bool = ...) -> None: ...
+    truncate: bool
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., category: _Optional[str] = ..., max_age_ms: _Optional[int] = ..., max_idle_ms: _Optional[int] = ..., keep_last: _Optional[int] = ..., forever: bool = ..., truncate: bool = ...) -> None: ...
 
 class Disk(_message.Message):
     __slots__ = ("free_bytes", "reserve_bytes", "space_level", "total_bytes", "stalled")

@@ -358,13 +358,13 @@ class ReadResponse(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., more: bool = ..., position: _Optional[str] = ..., cacheable: bool = ..., next: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., through: _Optional[int] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
-    __slots__ = ("first_retained", "now", "consumer", "time", "position", "stream", "query", "mode", "retained_only", "require_leader", "until", "tail")
+    __slots__ = ("first_retained", "now", "time", "position", "consumer", "stream", "query", "mode", "retained_only", "require_leader", "until", "tail")
     FROM_FIELD_NUMBER: _ClassVar[int]
     FIRST_RETAINED_FIELD_NUMBER: _ClassVar[int]
     NOW_FIELD_NUMBER: _ClassVar[int]
-    CONSUMER_FIELD_NUMBER: _ClassVar[int]
     TIME_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
+    CONSUMER_FIELD_NUMBER: _ClassVar[int]
     STREAM_FIELD_NUMBER: _ClassVar[int]
     QUERY_FIELD_NUMBER: _ClassVar[int]
     MODE_FIELD_NUMBER: _ClassVar[int]
@@ -374,9 +374,9 @@ class SubscribeRequest(_message.Message):
     TAIL_FIELD_NUMBER: _ClassVar[int]
     first_retained: FirstRetained
     now: Now
-    consumer: str
     time: _timestamp_pb2.Timestamp
     position: str
+    consumer: str
     stream: str
     query: Query
     mode: ReadMode
@@ -384,7 +384,7 @@ class SubscribeRequest(_message.Message):
     require_leader: bool
     until: int
     tail: AtTail
-    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., consumer: _Optional[str] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., position: _Optional[str] = ..., stream: _Optional[str] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., mode: _Optional[_Union[ReadMode, str]] = ..., retained_only: bool = ..., require_leader: bool = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
+    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., position: _Optional[str] = ..., consumer: _Optional[str] = ..., stream: _Optional[str] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., mode: _Optional[_Union[ReadMode, str]] = ..., retained_only: bool = ..., require_leader: bool = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
 
 class FirstRetained(_message.Message):
     __slots__ = ()
@@ -399,18 +399,20 @@ class AtTail(_message.Message):
     def __init__(self) -> None: ...
 
 class SubscribeResponse(_message.Message):
-    __slots__ = ("entries", "through", "position", "caught_up", "heartbeat")
+    __slots__ = ("entries", "redacted", "through", "position", "caught_up", "heartbeat")
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    REDACTED_FIELD_NUMBER: _ClassVar[int]
     THROUGH_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
     CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
     HEARTBEAT_FIELD_NUMBER: _ClassVar[int]
     entries: _containers.RepeatedCompositeFieldContainer[Entry]
+    redacted: _containers.RepeatedCompositeFieldContainer[Entry]
     through: int
     position: str
     caught_up: CaughtUp
     heartbeat: Heartbeat
-    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., through: _Optional[int] = ..., position: _Optional[str] = ..., caught_up: _Optional[_Union[CaughtUp, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., redacted: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., through: _Optional[int] = ..., position: _Optional[str] = ..., caught_up: _Optional[_Union[CaughtUp, _Mapping]] = ..., heartbeat: _Optional[_Union[Heartbeat, _Mapping]] = ...) -> None: ...
 
 class CaughtUp(_message.Message):
     __slots__ = ("last_index",)
@@ -441,16 +443,18 @@ class TailResponse(_message.Message):
     def __init__(self, last_index: _Optional[int] = ..., first_index: _Optional[int] = ..., position: _Optional[str] = ...) -> None: ...
 
 class ListStreamsRequest(_message.Message):
-    __slots__ = ("category", "after", "limit", "consistency")
+    __slots__ = ("category", "after", "limit", "consistency", "position")
     CATEGORY_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
     category: str
     after: str
     limit: int
     consistency: Consistency
-    def __init__(self, category: _Optional[str] = ..., after: _Optional[str] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
+    position: str
+    def __init__(self, category: _Optional[str] = ..., after: _Optional[str] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., position: _Optional[str] = ...) -> None: ...
 
 class StreamInfo(_message.Message):
     __slots__ = ("name", "version", "time")
@@ -463,12 +467,14 @@ class StreamInfo(_message.Message):
     def __init__(self, name: _Optional[str] = ..., version: _Optional[int] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class ListStreamsResponse(_message.Message):
-    __slots__ = ("streams", "next")
+    __slots__ = ("streams", "position", "next")
     STREAMS_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
     NEXT_FIELD_NUMBER: _ClassVar[int]
     streams: _containers.RepeatedCompositeFieldContainer[StreamInfo]
+    position: str
     next: str
-    def __init__(self, streams: _Optional[_Iterable[_Union[StreamInfo, _Mapping]]] = ..., next: _Optional[str] = ...) -> None: ...
+    def __init__(self, streams: _Optional[_Iterable[_Union[StreamInfo, _Mapping]]] = ..., position: _Optional[str] = ..., next: _Optional[str] = ...) -> None: ...
 
 class ListTypesRequest(_message.Message):
     __slots__ = ("after", "limit", "consistency")

@@ -26,7 +26,7 @@ from google.protobuf import timestamp_pb2 as google_dot_protobuf_dot_timestamp__
 from synod.v1 import log_pb2 as synod_dot_v1_dot_log__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15synod/v1/tables.proto\x12\x08synod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"m\n\x03Row\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x0f\n\x07version\x18\x03 \x01(\x04\x12(\n\x04time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07\x64\x65leted\x18\x05 \x01(\x08\"Y\n\x0eGetRowsRequest\x12\r\n\x05table\x18\x01 \x01(\t\x12\x0c\n\x04keys\x18\x02 \x03(\t\x12*\n\x0b\x63onsistency\x18\x03 \x01(\x0b\x32\x15.synod.v1.Consistency\"?\n\x0fGetRowsResponse\x12\x1b\n\x04rows\x18\x01 \x03(\x0b\x32\r.synod.v1.Row\x12\x0f\n\x07through\x18\x02 \x01(\x04\"z\n\x0fListRowsRequest\x12\r\n\x05table\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\t\x12\r\n\x05limit\x18\x04 \x01(\r\x12*\n\x0b\x63onsistency\x18\x05 \x01(\x0b\x32\x15.synod.v1.Consistency\"N\n\x10ListRowsResponse\x12\x1b\n\x04rows\x18\x01 \x03(\x0b\x32\r.synod.v1.Row\x12\x0c\n\x04next\x18\x02 \x01(\t\x12\x0f\n\x07through\x18\x03 \x01(\x04\"P\n\x11WatchTableRequest\x12\r\n\x05table\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\t\x12\x12\n\x05\x61\x66ter\x18\x03 \x01(\x04H\x00\x88\x01\x01\x42\x08\n\x06_after\"S\n\x12WatchTableResponse\x12\x1b\n\x04rows\x18\x01 \x03(\x0b\x32\r.synod.v1.Row\x12\x14\n\x07through\x18\x02 \x01(\x04H\x00\x88\x01\x01\x42\n\n\x08_through2\xd6\x01\n\x06Tables\x12>\n\x07GetRows\x12\x18.synod.v1.GetRowsRequest\x1a\x19.synod.v1.GetRowsResponse\x12\x41\n\x08ListRows\x12\x19.synod.v1.ListRowsRequest\x1a\x1a.synod.v1.ListRowsResponse\x12I\n\nWatchTable\x12\x1b.synod.v1.WatchTableRequest\x1a\x1c.synod.v1.WatchTableResponse0\x01\x42(\n\x0c\x64\x65v.synod.v1B\x0bTablesProtoP\x01\xaa\x02\x08Synod.V1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15synod/v1/tables.proto\x12\x08synod.v1\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"m\n\x03Row\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x0c\x12\x0f\n\x07version\x18\x03 \x01(\x04\x12(\n\x04time\x18\x04 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x0f\n\x07\x64\x65leted\x18\x05 \x01(\x08\"Y\n\x0eGetRowsRequest\x12\r\n\x05table\x18\x01 \x01(\t\x12\x0c\n\x04keys\x18\x02 \x03(\t\x12*\n\x0b\x63onsistency\x18\x03 \x01(\x0b\x32\x15.synod.v1.Consistency\"?\n\x0fGetRowsResponse\x12\x1b\n\x04rows\x18\x01 \x03(\x0b\x32\r.synod.v1.Row\x12\x0f\n\x07through\x18\x02 \x01(\x04\"\x8c\x01\n\x0fListRowsRequest\x12\r\n\x05table\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\t\x12\r\n\x05limit\x18\x04 \x01(\r\x12*\n\x0b\x63onsistency\x18\x05 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x10\n\x08position\x18\x06 \x01(\t\"`\n\x10ListRowsResponse\x12\x1b\n\x04rows\x18\x01 \x03(\x0b\x32\r.synod.v1.Row\x12\x0c\n\x04next\x18\x02 \x01(\t\x12\x0f\n\x07through\x18\x03 \x01(\x04\x12\x10\n\x08position\x18\x04 \x01(\t\"P\n\x11WatchTableRequest\x12\r\n\x05table\x18\x01 \x01(\t\x12\x0e\n\x06prefix\x18\x02 \x01(\t\x12\x12\n\x05\x61\x66ter\x18\x03 \x01(\x04H\x00\x88\x01\x01\x42\x08\n\x06_after\"S\n\x12WatchTableResponse\x12\x1b\n\x04rows\x18\x01 \x03(\x0b\x32\r.synod.v1.Row\x12\x14\n\x07through\x18\x02 \x01(\x04H\x00\x88\x01\x01\x42\n\n\x08_through2\xd6\x01\n\x06Tables\x12>\n\x07GetRows\x12\x18.synod.v1.GetRowsRequest\x1a\x19.synod.v1.GetRowsResponse\x12\x41\n\x08ListRows\x12\x19.synod.v1.ListRowsRequest\x1a\x1a.synod.v1.ListRowsResponse\x12I\n\nWatchTable\x12\x1b.synod.v1.WatchTableRequest\x1a\x1c.synod.v1.WatchTableResponse0\x01\x42(\n\x0c\x64\x65v.synod.v1B\x0bTablesProtoP\x01\xaa\x02\x08Synod.V1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -40,14 +40,14 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETROWSREQUEST']._serialized_end=288
   _globals['_GETROWSRESPONSE']._serialized_start=290
   _globals['_GETROWSRESPONSE']._serialized_end=353
-  _globals['_LISTROWSREQUEST']._serialized_start=355
-  _globals['_LISTROWSREQUEST']._serialized_end=477
-  _globals['_LISTROWSRESPONSE']._serialized_start=479
-  _globals['_LISTROWSRESPONSE']._serialized_end=557
-  _globals['_WATCHTABLEREQUEST']._serialized_start=559
-  _globals['_WATCHTABLEREQUEST']._serialized_end=639
-  _globals['_WATCHTABLERESPONSE']._serialized_start=641
-  _globals['_WATCHTABLERESPONSE']._serialized_end=724
-  _globals['_TABLES']._serialized_start=727
-  _globals['_TABLES']._serialized_end=941
+  _globals['_LISTROWSREQUEST']._serialized_start=356
+  _globals['_LISTROWSREQUEST']._serialized_end=496
+  _globals['_LISTROWSRESPONSE']._serialized_start=498
+  _globals['_LISTROWSRESPONSE']._serialized_end=594
+  _globals['_WATCHTABLEREQUEST']._serialized_start=596
+  _globals['_WATCHTABLEREQUEST']._serialized_end=676
+  _globals['_WATCHTABLERESPONSE']._serialized_start=678
+  _globals['_WATCHTABLERESPONSE']._serialized_end=761
+  _globals['_TABLES']._serialized_start=764
+  _globals['_TABLES']._serialized_end=978
 # @@protoc_insertion_point(module_scope)

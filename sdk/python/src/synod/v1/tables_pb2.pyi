@@ -43,28 +43,32 @@ class GetRowsResponse(_message.Message):
     def __init__(self, rows: _Optional[_Iterable[_Union[Row, _Mapping]]] = ..., through: _Optional[int] = ...) -> None: ...
 
 class ListRowsRequest(_message.Message):
-    __slots__ = ("table", "prefix", "after", "limit", "consistency")
+    __slots__ = ("table", "prefix", "after", "limit", "consistency", "position")
     TABLE_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
     table: str
     prefix: str
     after: str
     limit: int
     consistency: _log_pb2.Consistency
-    def __init__(self, table: _Optional[str] = ..., prefix: _Optional[str] = ..., after: _Optional[str] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ...) -> None: ...
+    position: str
+    def __init__(self, table: _Optional[str] = ..., prefix: _Optional[str] = ..., after: _Optional[str] = ..., limit: _Optional[int] = ..., consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ..., position: _Optional[str] = ...) -> None: ...
 
 class ListRowsResponse(_message.Message):
-    __slots__ = ("rows", "next", "through")
+    __slots__ = ("rows", "next", "through", "position")
     ROWS_FIELD_NUMBER: _ClassVar[int]
     NEXT_FIELD_NUMBER: _ClassVar[int]
     THROUGH_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
     rows: _containers.RepeatedCompositeFieldContainer[Row]
     next: str
     through: int
-    def __init__(self, rows: _Optional[_Iterable[_Union[Row, _Mapping]]] = ..., next: _Optional[str] = ..., through: _Optional[int] = ...) -> None: ...
+    position: str
+    def __init__(self, rows: _Optional[_Iterable[_Union[Row, _Mapping]]] = ..., next: _Optional[str] = ..., through: _Optional[int] = ..., position: _Optional[str] = ...) -> None: ...
 
 class WatchTableRequest(_message.Message):
     __slots__ = ("table", "prefix", "after")

@@ -7,13 +7,13 @@ use synod_member::failure::{self, Result};
 use synod_member::replica::shared::Shared;
 use synod_proto::v1::{Condition, Query};
 
-/// Replaces `stream` by `fail_if`, and `position` by `after`. Returns the state token of the cached state on which the caller has
-/// decided, or 0.
-pub(super) fn resolve(shared: &Shared, conditions: &mut [Condition]) -> Result<u64> {
+/// Replaces `stream` by `fail_if`, and `position` by `after`. Returns the position of the cached state on which the caller has
+/// decided, if any.
+pub(super) fn resolve(shared: &Shared, conditions: &mut [Condition]) -> Result<Option<Position>> {
     if conditions.len() > limits::CONDITIONS {
         return Err(failure::invalid(format!("an append has at most {} `conditions`", limits::CONDITIONS)));
     }
-    let (is_alone, mut state_token) = (conditions.len() == 1, 0);
+    let (is_alone, mut cached_read) = (conditions.len() == 1, None);
     for condition in conditions {
         if condition.stream.is_empty() == condition.fail_if.is_none() {
             return Err(failure::invalid("a condition needs either `stream`, or a query in `fail_if`"));
@@ -27,9 +27,8 @@ pub(super) fn resolve(shared: &Shared, conditions: &mut [Condition]) -> Result<u
             condition.fail_if = Some(Query::of_stream(std::mem::take(&mut condition.stream)));
             condition.version.get_or_insert(0);
         }
-        let position = Position::parse(shared, &condition.position, || {
-            condition.fail_if.as_ref().map(QueryHash::of).unwrap_or_default()
-        })?;
+        let position =
+            Position::parse(shared, &condition.position, || condition.fail_if.as_ref().map(QueryHash::of))?;
         if condition.after != 0 && (condition.version.is_some() || position.is_some()) {
             return Err(failure::invalid(
                 "`after` goes only with `fail_if`, in place of `position`: for a stream, set `version`",
@@ -43,18 +42,18 @@ pub(super) fn resolve(shared: &Shared, conditions: &mut [Condition]) -> Result<u
                 "this `position` is not of a `cacheable` read: load the stream again, and send only its `version`",
             ));
         } else if is_alone {
-            state_token = position.state_token;
+            cached_read = Some(position);
         } else {
             return Err(failure::invalid(
                 "only a lone condition can check a cached state: read the streams, and send their versions without `position`",
             ));
         }
     }
-    Ok(state_token)
+    Ok(cached_read)
 }
 
-/// Makes an append fail if the state with this token has changed, even without a new version.
-pub(super) fn set_state_token(append: &mut Append, token: u64) -> Result<()> {
+/// Makes an append fail if the state that was read at this position has changed, even without a new version.
+pub(super) fn set_cached_state(append: &mut Append, position: &Position) -> Result<()> {
     let has_version = append.expected_version().is_some();
     let condition = append.preconditions.as_mut().and_then(|preconditions| preconditions.condition.as_mut());
     let Some(condition) = condition.filter(|_| has_version) else {
@@ -62,6 +61,6 @@ pub(super) fn set_state_token(append: &mut Append, token: u64) -> Result<()> {
             "a condition with both `version` and `position` must name one `stream`",
         ));
     };
-    condition.state_token = token;
+    (condition.state_token, condition.state_index) = (position.state_token, position.seen());
     Ok(())
 }

@@ -4,6 +4,7 @@ mod conditions;
 pub(crate) mod group;
 mod keys;
 
+use super::read::truncation::{self, Purpose};
 use super::{RequestContext, Service, tables, trace_headers};
 use crate::convert;
 use std::time::Duration;
@@ -39,7 +40,7 @@ impl Service {
     ) -> Result<PreparedAppend> {
         // First, so that the rate also limits the work for appends that are rejected.
         context.charge_request(RateClass::General).await?;
-        let state_token = conditions::resolve(&self.shared, &mut request.conditions)?;
+        let cached_read = conditions::resolve(&self.shared, &mut request.conditions)?;
         if let Some(remote) = &context.remote {
             remote.scope_append(&mut request)?;
         }
@@ -54,8 +55,11 @@ impl Service {
         let cancel = request.cancel.take();
         let mut operation =
             convert::append(request, handle.hasher(), || self.shared.cluster())?.with_grant(context.share());
-        if let Some(append) = operation.as_append_mut().filter(|_| state_token != 0) {
-            conditions::set_state_token(append, state_token)?;
+        if let Some(append) = operation.as_append_mut().filter(|_| is_conditional) {
+            cached_read.iter().try_for_each(|position| conditions::set_cached_state(append, position))?;
+            for query in Vec::from_iter(append.queries_from_start()) {
+                truncation::check_write(handle, query, Purpose::Condition).await?;
+            }
         }
         if let Some((cancel, append)) = cancel.zip(operation.as_append_mut()) {
             append.set_withdrawal(Box::pin(self.resolve_cancellation(context, cancel)).await?);

@@ -212,6 +212,9 @@ impl Batch {
         let query = stream.map(Query::of_stream).unwrap_or_default();
         let selection = Selection::requested(remote, query, Mode::Default).ok()?;
         selection.check_start(&self.view, Index(from)).ok()?;
+        if is_state && self.view.history.removals.floors.truncated_stream(&selection.query).is_some() {
+            return None;
+        }
         let scan =
             Scan::forward(Range { after: Index(from).previous(), through: self.last }, page_size(limit));
         Some(Request { number, selection, scan, is_state, fills_cache })
@@ -263,12 +266,14 @@ impl Batch {
         if let Some(tag) = stream.filter(|_| *fills_cache && page.through >= self.last) {
             loads::fill(&self.view, tag, &selected, self.last);
         }
-        let state_token = stream.map_or(0, |tag| loads::state_token(&self.view, tag, &selected, self.last));
+        let state_token = stream.map_or(0, |tag| loads::state_token(&self.view, tag, &selected));
         let entries = selection.messages(selected);
         self.bytes += entries.iter().map(memory_size).sum::<usize>();
         let more = page.through < self.last;
-        let end =
-            selection.position(&self.view, state, page.through, more.then_some(page.through), self.last);
+        let end = match state {
+            Some(_) => selection.state_position(&self.view, page.through, more, None, self.last),
+            None => selection.feed_position(&self.view, page.through, self.last),
+        };
         self.pages[*number] = ReadResponse {
             entries,
             next: page.through.next().0,
@@ -277,7 +282,7 @@ impl Batch {
             through: page.through.min(self.last).0,
             more,
             cacheable: state_token != 0,
-            position: end.with_state_token(state_token).to_text(self.log),
+            position: end.with_state_token(state_token).into_text(self.log),
         };
     }
 }

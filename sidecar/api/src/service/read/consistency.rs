@@ -1,5 +1,6 @@
 //! The requested freshness of a response (docs: protocol.md, "Leases and reads").
 
+use crate::position::Position;
 use std::time::Duration;
 use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::driver::Handle;
@@ -40,6 +41,21 @@ pub(crate) async fn read_point(
     };
     let last = point?;
     Ok((handle, last))
+}
+
+/// Waits until this member has all that the reader with this position has seen, and returns the last applied index.
+pub(crate) async fn catch_up(handle: &Handle, position: &Position, deadline: Instant) -> Result<Index> {
+    let mut last = handle.position().index;
+    if last < position.reached() {
+        last = handle.read_point(Freshness::Linearizable, deadline).await?;
+    }
+    if last < position.reached() {
+        let message = format!(
+            "the log ends at index {last}, before this `position`: its volumes were rolled back. Rebuild what was read from it"
+        );
+        return Err(failure::rejected(Reason::OtherLog, message).into());
+    }
+    Ok(last)
 }
 
 /// Waits briefly until the deletions up to `deletion` have their redaction markers and cancellations, which usually takes one

@@ -1,4 +1,4 @@
-//! Encodes the entries of a `SubscribeResponse` without building a message for each.
+//! Encodes the entries of a `ReadResponse` or a `SubscribeResponse` without building a message for each.
 
 use bytes::Bytes;
 use synod_log::Index;
@@ -62,7 +62,7 @@ mod tests {
             }
             if has(5) {
                 entry = if has(0) {
-                    Entry::redaction_marker("a:1")
+                    Entry::redaction_marker("a:1", Index(2), &[Index(1)])
                 } else {
                     Entry::tombstone("a:1", SystemEntryKind::Delete).unwrap()
                 };

@@ -47,7 +47,7 @@ impl CachedPage {
             position: Position::new(last, last)
                 .with_query(QueryHash::of_stream(stream))
                 .with_state_token(state_token)
-                .to_text(log),
+                .into_text(log),
             cacheable: state_token != 0,
             next: last.next().0,
             first_index: 1,
@@ -83,7 +83,7 @@ impl CacheReader<'_> {
             metrics.stream_cache_misses.inc();
             return if self.cache.reserve(tag) { Lookup::Reserved } else { Lookup::Miss };
         };
-        let (count, encoded) = stream.entries_from(Index(1));
+        let (count, encoded) = stream.entries();
         let may_have_hidden_tags = readable.is_some() && stream.is_shared();
         if may_have_hidden_tags || last == Index(0) || count > bounds.entries || encoded.len() > bounds.bytes
         {
@@ -91,7 +91,7 @@ impl CacheReader<'_> {
             return Lookup::Miss;
         }
         metrics.stream_cache_hits.inc();
-        let state_token = stream.state_token(tag, history, last).unwrap_or_default();
+        let state_token = stream.state_token(tag, history).unwrap_or_default();
         Lookup::Hit(CachedPage { encoded: Bytes::copy_from_slice(encoded), last, state_token })
     }
 
@@ -103,12 +103,12 @@ impl CacheReader<'_> {
 
 /// Gives the cache the whole state of a reserved stream, as a load from index 1 has read it at `last`.
 pub(crate) fn fill(view: &ReadView, tag: &str, entries: &[(Index, LogEntry)], last: Index) {
-    let stream = CachedStream::new(entries, &view.history, last, encode_entry);
+    let stream = CachedStream::new(tag, entries, &view.history, view.handle.hasher(), encode_entry);
     view.handle.stream_cache().fill(tag, stream, last);
 }
 
-/// The state token of a page of a stream's state that was read at `last`.
-pub(super) fn state_token(view: &ReadView, tag: &str, entries: &[(Index, LogEntry)], last: Index) -> u64 {
+/// The state token of a page of a stream's state.
+pub(super) fn state_token(view: &ReadView, tag: &str, entries: &[(Index, LogEntry)]) -> u64 {
     let entries = entries.iter().map(|(index, logged)| (*index, &logged.entry));
-    view.history.state_token(tag, entries, last).unwrap_or_default()
+    view.history.state_token(tag, entries).unwrap_or_default()
 }

@@ -1,9 +1,10 @@
 //! One page of `Read`: of a feed, or of the state of streams.
 
-use super::consistency::wait_for_follow_up;
+use super::consistency::catch_up;
 use super::loads::{self, CacheReader, Lookup};
 use super::pages::{MAX_PAGE, PAGE, PagePermit, acquire_permit, clamp};
-use super::selection::{Mode, Selection, parse_mode};
+use super::selection::{Mode, Selection, new_feed, parse_mode};
+use super::truncation::{self, Purpose};
 use crate::position::Position;
 use crate::service::scope::Remote;
 use crate::{convert, log_id};
@@ -11,7 +12,7 @@ use synod_files::index::Direction;
 use synod_log::ClusterId;
 use synod_log::Index;
 use synod_log::history::Range;
-use synod_log::reads::{ReaderCopy, Reset, ResumeToken, StateFilter};
+use synod_log::reads::{Moment, Reset, ResumeToken, Snapshot, StateFilter};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, PageSize};
 use synod_member::replica::log_view::{ReadError, ReadView, Scan, with_view};
@@ -29,12 +30,10 @@ pub(crate) struct PageRead {
     log: ClusterId,
     /// Whether it begins at the first retained entry, wherever that is.
     starts_at_first: bool,
-    /// The position in the request.
-    position: Option<Position>,
     /// What the client has already.
-    copy: Option<ReaderCopy>,
-    /// The newest erasure that the copy may have missed; 0 if there is none.
-    erasure: Index,
+    position: Option<Position>,
+    /// Set unless this is the first page of a state.
+    moment: Option<Moment>,
     /// Whether the stream cache wants the result.
     fills_cache: bool,
     deadline: Instant,
@@ -42,14 +41,8 @@ pub(crate) struct PageRead {
 
 type Response = (ReadResponse, Option<PagePermit>);
 
-fn seen_by(copy: ReaderCopy) -> Index {
-    match copy {
-        ReaderCopy::Snapshot(seen) | ReaderCopy::Pages(ResumeToken { seen, .. }) => seen,
-    }
-}
-
 /// A reset is an error, so that a client that does not expect one cannot take it for the end of the stream.
-fn out_of_date(reset: Reset) -> Box<Failure> {
+pub(super) fn out_of_date(reset: Reset) -> Box<Failure> {
     let message = match reset {
         Reset::Changed => {
             "entries that the reader has may have been deleted or redacted since: discard them, and read from the beginning"
@@ -90,26 +83,24 @@ impl PageRead {
             mode => mode,
         };
         let selection = Selection::requested(remote, query, Mode::new(mode, retained_only)?)?;
-        let position = Position::parse(shared, &position, || selection.query_hash)?;
-        // A client that reads a state from an index on has the earlier part, and must learn if that is out of date.
-        let current = Index(if reverse { 0 } else { from.saturating_sub(1) });
-        let copy = match position {
-            Some(position) => Some(position.copy(reverse, current)),
-            None if mode == ReadMode::State && current > Index(0) => Some(ReaderCopy::Snapshot(current)),
-            None => None,
-        };
+        let position = Position::parse(shared, &position, || Some(selection.query_hash))?;
         let is_browsing = !has_state && matches!(mode, ReadMode::Unspecified | ReadMode::Events);
         let starts_at_first = is_browsing && from == 0 && position.is_none() && !reverse;
-        let from = match (from, position) {
+        let from = match (from, &position) {
             (_, Some(position)) => position.start(from, reverse)?,
             (0, None) if !reverse => Index(1),
             (_, None) => Index(from),
         };
+        // A client that reads a state from an index on has the earlier part, and must learn if that is out of date.
+        let has_earlier = mode == ReadMode::State && !reverse && from > Index(1);
+        let position = position.or_else(|| {
+            has_earlier.then(|| Position::new(from.previous(), from.previous()).with_end(Index(0)))
+        });
         Ok(PageRead {
             selection,
             from,
             position,
-            copy,
+            moment: None,
             starts_at_first,
             log: log_id::current(shared)?,
             bounds: PageSize {
@@ -118,7 +109,6 @@ impl PageRead {
             },
             direction: if reverse { Direction::Backward } else { Direction::Forward },
             is_state: mode == ReadMode::State && has_state,
-            erasure: Index(0),
             fills_cache: false,
             deadline,
         })
@@ -136,7 +126,7 @@ impl PageRead {
         handle: &Handle,
         mut read_point: Index,
     ) -> Result<Response> {
-        if let Some(tag) = self.loaded_stream().filter(|_| self.copy.is_none()) {
+        if let Some(tag) = self.loaded_stream().filter(|_| self.position.is_none()) {
             let permit = acquire_permit().await;
             let mut cache = CacheReader::new(handle);
             match cache.load(remote, tag, self.bounds) {
@@ -146,30 +136,30 @@ impl PageRead {
             }
             read_point = read_point.max(cache.finish().1);
         }
-        if let Some(seen) = self.position.map(|position| position.seen()).filter(|seen| *seen > read_point) {
-            // The earlier pages came from a member that is ahead of this one.
-            read_point = handle.applied(seen, self.deadline).await?;
-        }
-        match self.copy {
-            None => {}
-            Some(copy) if self.is_state => {
-                // An erasure is acknowledged before its redaction markers are in the log.
-                let erasure = handle.applied_history().read().history.removals.last_erasure;
-                if erasure > seen_by(copy) {
-                    self.erasure = erasure;
-                    read_point = read_point.max(wait_for_follow_up(handle, erasure, self.deadline).await);
-                }
+        if let Some(position) = &self.position {
+            // The earlier pages may be from a member that is ahead of this one.
+            read_point = read_point.max(Box::pin(catch_up(handle, position, self.deadline)).await?);
+            if self.is_state {
+                self.moment = position.moment(self.direction == Direction::Backward, handle.hasher())?;
+            } else {
+                self.selection.set_feed(position.feed(&handle.applied_history().read().history), false);
             }
-            Some(copy) => {
-                let position = self.position.unwrap_or(Position::new(seen_by(copy), seen_by(copy)));
-                self.selection.feed = Some(position.feed(&handle.applied_history().read().history));
-            }
+        } else if self.is_state && self.selection.mode == Mode::Default {
+            truncation::check_read(handle, &self.selection.query, Purpose::Load)?;
         }
         loop {
             let result = with_view(handle, self.deadline, |view| self.attempt(view, read_point)).await;
             match result {
                 Err(ReadError::Compacted { first }) if self.starts_at_first && first > self.from => {
                     self.from = first
+                }
+                // Streams are kept among the truncated entries, and belong to the retained log too.
+                Err(ReadError::Incomplete { first }) if self.starts_at_first => {
+                    let token = ResumeToken {
+                        accepted: first.previous(),
+                        ..new_feed(&ReadView::new(handle), read_point)
+                    };
+                    self.selection.set_feed(token, false);
                 }
                 result => return result?.map_err(out_of_date),
             }
@@ -182,50 +172,70 @@ impl PageRead {
         }
         let last = view.state_index(read_point.max(view.history.removals.last_redaction_marker))?;
         let view = view.at(last);
-        let filter = view.state_filter(&self.selection.query.items, last, self.deadline).await?;
-        let reset = match self.copy {
-            Some(copy) if self.cursor(self.from.previous()) > Index(0) => {
-                Box::pin(self.check_copy(&view, &filter, copy, last)).await?
+        if let Some(moment) = &self.moment {
+            return Box::pin(self.later_page(view, moment, last)).await;
+        }
+        let filter = view
+            .state_filter(&view.history.removals.floors, &self.selection.query.items, last, self.deadline)
+            .await?;
+        if let Some(snapshot) = self.snapshot() {
+            let (filter, query) = (filter.clone(), self.selection.query.clone());
+            let check = view
+                .search(last, self.deadline, move |source| filter.check_snapshot(source, &query, snapshot));
+            if let Some(reset) = Box::pin(check).await? {
+                return Ok(Err(reset));
             }
-            _ => None,
-        };
-        match reset {
-            None => self.page(&view, Some(&filter), last).await.map(Ok),
-            Some(reset) => Ok(Err(reset)),
+        }
+        self.page(&view, Some(&filter), last).await.map(Ok)
+    }
+
+    /// What the client has of an earlier read. Expiry takes the oldest entries, which a backward read gets last, so that has none to miss.
+    fn snapshot(&self) -> Option<Snapshot> {
+        let position = self.position.as_ref()?;
+        match self.direction {
+            Direction::Forward => (self.from > Index(1)).then(|| position.snapshot(self.from.previous())),
+            Direction::Backward => Some(Snapshot { through: Index(u64::MAX), ..position.snapshot(Index(0)) }),
         }
     }
 
-    /// The index up to which the client has the matches. Expiry takes the oldest entries, which a backward read gets last, so that
-    /// has none to miss.
-    fn cursor(&self, forwards: Index) -> Index {
-        if self.direction == Direction::Forward { forwards } else { Index(u64::MAX) }
-    }
-
-    async fn check_copy(
+    /// Reads a page of the state at an earlier moment, from a log that now ends at `last`.
+    async fn later_page(
         &self,
-        view: &ReadView,
-        filter: &StateFilter,
-        copy: ReaderCopy,
+        view: ReadView,
+        moment: &Moment,
         last: Index,
-    ) -> Result<Option<Reset>, ReadError> {
-        let (filter, query, cursor) =
-            (filter.clone(), self.selection.query.clone(), self.cursor(self.from.previous()));
-        if view.history.removals.followed.through < self.erasure {
-            // The markers are late. A copy that can be rebuilt is reset, and another one waits for them.
-            let reset =
-                view.search(last, self.deadline, move |source| filter.reset_after_change(source, &query));
-            let can_be_rebuilt = reset.await? == Reset::Changed;
-            return if can_be_rebuilt { Ok(Some(Reset::Changed)) } else { Err(ReadError::Pending) };
+    ) -> Result<Result<Response, Reset>, ReadError> {
+        let (history, query, hasher) = (&view.history, &self.selection.query, view.handle.hasher());
+        let erasures = self.position.as_ref().map_or(moment.index, Position::page_erasures);
+        let up_to = |through| Range { after: Index(0), through };
+        let beyond = |after| Range { after, through: moment.index };
+        let (read, unread) = match self.direction {
+            Direction::Forward => (up_to(self.from.previous()), beyond(self.from.previous())),
+            Direction::Backward => (beyond(self.from), up_to(self.from)),
+        };
+        if history.removals.last_erasure > erasures
+            || !moment.is_retained(history, query, unread.after, hasher)
+        {
+            let (moment, query) = (moment.clone(), query.clone());
+            let can_continue = view.search(last, self.deadline, move |source| {
+                moment.can_continue(source, &query, read, unread, erasures)
+            });
+            if !can_continue.await? {
+                return Ok(Err(Reset::Changed));
+            }
         }
-        view.search(last, self.deadline, move |source| filter.check_copy(source, &query, cursor, copy)).await
+        let floors = moment.restore_floors(history, hasher);
+        let filter = view.state_filter(&floors, &query.items, moment.index, self.deadline).await?;
+        self.page(&view.without_deletions_after(moment.index), Some(&filter), last).await.map(Ok)
     }
 
     async fn page(
         &self,
         view: &ReadView,
         state: Option<&StateFilter>,
-        last: Index,
+        tail: Index,
     ) -> Result<Response, ReadError> {
+        let last = state.map_or(tail, |filter| filter.through);
         let PageRead { selection, from, bounds, direction, .. } = self;
         let first = selection.first_in(view);
         let is_forward = *direction == Direction::Forward;
@@ -250,14 +260,16 @@ impl PageRead {
         };
         let has_more = (Index(1)..=last).contains(&next);
         // A start beyond the end of the log stays ahead, so that the next read does not go back.
-        let reached = match self.position {
+        let reached = match &self.position {
             _ if is_forward => through.max(range.after),
             // All pages of a backward read lead forwards from where the first began.
             Some(earlier) if earlier.is_backward() => earlier.through(),
             _ => through,
         };
-        let mut position =
-            selection.position(view, state, reached, has_more.then(|| self.cursor(through)), last);
+        let mut position = match state {
+            Some(_) => selection.state_position(view, reached, has_more, self.moment.as_ref(), tail),
+            None => selection.feed_position(view, reached, tail),
+        };
         if !is_forward {
             position = position.with_backward_next(next);
         }
@@ -265,20 +277,24 @@ impl PageRead {
         if let Some(tag) = stream.filter(|_| self.fills_cache && !has_more) {
             loads::fill(view, tag, &page.entries, last);
         }
-        let state_token = stream.map_or(0, |tag| loads::state_token(view, tag, &page.entries, last));
-        // The token speaks for the whole stream, so all earlier pages must have had it too.
-        if *from == Index(1) || self.position.is_some_and(|earlier| earlier.state_token == state_token) {
+        let state_token = stream.map_or(0, |tag| loads::state_token(view, tag, &page.entries));
+        // The token speaks for the whole stream. A snapshot may have tags that deletions have taken since, so it gets none then.
+        let is_continued = |earlier: &Position| {
+            earlier.state_token == state_token
+                && (self.moment.is_some() || !view.history.may_have_changed(state_token, earlier.seen()))
+        };
+        if *from == Index(1) || self.position.as_ref().is_some_and(is_continued) {
             position = position.with_state_token(state_token);
         }
         let response = ReadResponse {
-            entries: selection.messages(page.entries),
+            entries: selection.encoded(page.entries),
             next: next.0,
             first_index: first.0,
             last_index: last.0,
             through: through.0,
             more: has_more,
             cacheable: position.state_token != 0,
-            position: position.to_text(self.log),
+            position: position.into_text(self.log),
         };
         Ok((response, permit))
     }

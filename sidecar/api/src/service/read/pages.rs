@@ -4,6 +4,7 @@ use super::encoding::encode_page;
 use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::Range;
+use synod_log::reads::whole_appends;
 use synod_member::replica::driver::PageSize;
 use synod_member::replica::log_view::{ReadError, ReadView};
 use synod_net::connections::ResponseMemory;
@@ -45,7 +46,7 @@ pub(crate) async fn acquire_permit() -> Option<PagePermit> {
 
 /// Returns placeholders for the encoded pages at the start of `range`, and their last index. Its entries must be
 /// [unchanged](ReadView::is_unchanged_from), so that they are the same for all readers. `None` if the first page has a system
-/// entry, which only some readers get.
+/// entry, which only some readers get, or if its first append does not fit.
 pub(super) async fn encoded_pages(
     view: &ReadView,
     range: Range,
@@ -55,13 +56,15 @@ pub(super) async fn encoded_pages(
         Ok((pages, last)) => return Ok(Some((pages.into_iter().map(codec::encoded_page).collect(), last))),
         Err(through) => through,
     };
-    let page = view.read_range(Range { through, ..range }, Direction::Forward, ENCODED_PAGE).await?;
+    let mut page = view.read_range(Range { through, ..range }, Direction::Forward, ENCODED_PAGE).await?;
     if page.entries.iter().any(|(_, logged)| logged.entry.is_system()) {
         return Ok(None);
     }
+    page.entries.truncate(whole_appends(&page.entries, page.through));
+    let Some(&(last, _)) = page.entries.last() else { return Ok(None) };
     let encoded = encode_page(page.entries);
-    cache.insert(first, page.through, encoded.clone());
-    Ok(Some((vec![codec::encoded_page(encoded)], page.through)))
+    cache.insert(first, last, encoded.clone());
+    Ok(Some((vec![codec::encoded_page(encoded)], last)))
 }
 
 /// A requested limit, where 0 means the default.

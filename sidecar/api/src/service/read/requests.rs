@@ -6,6 +6,7 @@ use super::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
 use super::page_read::PageRead;
 use super::pages::{Page, memory_size};
 use super::selection::{Mode, Selection, new_feed, parse_mode};
+use super::start::starts_at_consumer;
 use super::subscription::{self, Format, Subscription};
 use crate::convert;
 use crate::log_id;
@@ -19,7 +20,6 @@ use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::ReadView;
 use synod_net::connections::ResponseMemory;
 use synod_net::spans;
-use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
     Failure, ReadBatchRequest, ReadBatchResponse, ReadMode, ReadRequest, Reason, SubscribeRequest,
     SubscribeResponse, TailRequest, TailResponse,
@@ -95,12 +95,12 @@ impl Service {
         format: Format,
     ) -> Result<ResponseStream<SubscribeResponse>> {
         let selection = subscribed(context, &request)?;
-        if let Some(Start::Consumer(name)) = &request.start {
-            context.check_consumer(name)?;
+        if !request.consumer.is_empty() {
+            context.check_consumer(&request.consumer)?;
         }
         let permit = self.subscriber_permit(context)?;
         // The error of a consumer has its own advice.
-        let is_consumer = matches!(request.start, Some(Start::Consumer(_)));
+        let is_consumer = starts_at_consumer(&request);
         let requires_leader = request.require_leader;
         let (handle, name) = (self.shared.handle(), context.default_checkpoint_name());
         let subscription =
@@ -130,7 +130,7 @@ impl Service {
         let (handle, last) =
             consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
         let position = Position::of_tail(last, new_feed(&ReadView::new(&handle), last))
-            .to_text(log_id::current(&self.shared)?);
+            .into_text(log_id::current(&self.shared)?);
         Ok(TailResponse { last_index: last.0, first_index: handle.first_index().0, position })
     }
 }

@@ -1,20 +1,23 @@
 //! Which entries a reader gets: an index proposes candidates, and the entries themselves decide.
 
+use super::encoding::encode_page;
 use super::pages::{PAGE, PagePermit, acquire_permit};
 use crate::convert;
 use crate::position::{Position, QueryHash};
 use crate::service::scope::Remote;
+use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
 use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::query::{Query, TermQuery};
-use synod_log::reads::{ResumeToken, StateFilter};
+use synod_log::reads::{Feed, Moment, ResumeToken, StateFilter};
 use synod_log::retention::Footprint;
 use synod_log::value::LogEntry;
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::{Page, ReadError, ReadView, Scan};
 use synod_net::access::{Grant, Permission};
+use synod_proto::codec;
 use synod_proto::v1;
 use tokio::time::Instant;
 
@@ -44,16 +47,16 @@ impl Mode {
 
 /// What one reader asks for, within its grant.
 pub(crate) struct Selection {
-    pub(super) query: Query,
+    pub(crate) query: Query,
     /// Of the query as it was requested, before a grant narrowed it.
     pub(super) query_hash: QueryHash,
     terms: OnceLock<TermQuery>,
     footprint: OnceLock<Footprint>,
-    mode: Mode,
+    pub(super) mode: Mode,
     /// Whether it also gets the entries of [`Query::matches_notice`], or if it is raw, those of [`Query::may_be_changed_by`].
     pub(super) has_notices: bool,
     /// What a feed has seen, if it must learn of later removals.
-    pub(super) feed: Option<ResumeToken>,
+    pub(super) feed: Option<Feed>,
     /// Set if it limits the categories that the reader may see.
     grant: Option<Arc<Grant>>,
 }
@@ -131,7 +134,7 @@ impl Selection {
         }
         // With a query, `check_start` rejects this index. That is better than the rest of a stream without its beginning.
         if let Some(feed) = self.feed.as_mut().filter(|_| self.query.matches_all()) {
-            feed.accepted = first.previous();
+            feed.token.accepted = first.previous();
         }
         Index(1)
     }
@@ -160,18 +163,32 @@ impl Selection {
         missing.next()
     }
 
-    /// The highest index that the feed misses if it continues at `from`.
-    pub(super) fn feed_gap(&self, view: &ReadView, from: Index) -> Option<Index> {
-        let may_miss = self.mode == Mode::Default && from <= view.history.manifest.last_changed;
-        self.feed.filter(|_| may_miss)?.feed_gap(
-            &view.history,
-            self.footprint(view),
-            from.previous(),
-            self.has_notices,
-        )
+    /// Makes this a feed that must learn of later removals.
+    pub(super) fn set_feed(&mut self, token: ResumeToken, is_consumer: bool) {
+        self.feed = Some(Feed { token, has_notices: self.has_notices, is_consumer });
     }
 
-    /// Fails if this reader would meet a gap that it does not accept, from this index on.
+    /// The highest index that the feed may miss if it continues at `from`, as far as the watermarks tell.
+    pub(super) fn possible_gap(&self, view: &ReadView, from: Index) -> Option<Index> {
+        let may_miss = self.mode == Mode::Default && from <= view.history.manifest.last_changed;
+        self.feed.filter(|_| may_miss)?.possible_gap(&view.history, self.footprint(view), from.previous())
+    }
+
+    /// As [`Selection::check_start`], and also fails if a feed has missed an entry, a tombstone or a redaction.
+    pub(super) async fn check_resume(
+        &self,
+        view: &ReadView,
+        from: Index,
+        deadline: Instant,
+    ) -> Result<(), ReadError> {
+        self.check_start(view, from)?;
+        let Some(feed) = self.possible_gap(view, from).and(self.feed) else { return Ok(()) };
+        let (query, last) = (self.query.clone(), view.state_index(Index(0))?);
+        let gap = view.search(last, deadline, move |source| feed.find_gap(source, &query, from.previous()));
+        Box::pin(gap).await?.map_or(Ok(()), |gap| Err(ReadError::Missed(gap)))
+    }
+
+    /// Fails if this reader would meet a loss or a truncation that it does not accept, from this index on.
     pub(crate) fn check_start(&self, view: &ReadView, from: Index) -> Result<(), ReadError> {
         // The common case of a reader near the tail needs no look at the names.
         if from > view.history.manifest.last_changed {
@@ -182,34 +199,43 @@ impl Selection {
             return Err(ReadError::Lost { through: lost });
         }
         let first = self.first_in(view);
-        if from.max(self.feed.unwrap_or_default().accepted.next()) < first {
+        if from.max(self.feed.unwrap_or_default().token.accepted.next()) < first {
             return Err(if self.would_skip_kept(view) {
                 ReadError::Incomplete { first }
             } else {
                 ReadError::Compacted { first }
             });
         }
-        self.feed_gap(view, from).map_or(Ok(()), |through| Err(ReadError::Missed { through }))
+        Ok(())
     }
 
-    /// The position after a page that ends at `through`, of a read at `last`. If more pages follow, `cursor` is the index up to which
-    /// the reader has the matches.
-    pub(super) fn position(
+    /// The position after a page of a feed that ends at `through`, in a log that ends at `last`.
+    pub(super) fn feed_position(&self, view: &ReadView, through: Index, last: Index) -> Position {
+        let token = self.feed.map_or_else(|| new_feed(view, last), |feed| feed.token);
+        Position::of_feed(through, token).with_query(self.query_hash).with_end(last)
+    }
+
+    /// The same for a state. `moment` is that of the first page, unless this is the first.
+    pub(super) fn state_position(
         &self,
         view: &ReadView,
-        state: Option<&StateFilter>,
         through: Index,
-        cursor: Option<Index>,
+        has_more: bool,
+        moment: Option<&Moment>,
         last: Index,
     ) -> Position {
-        let position = match (state, cursor) {
-            (Some(filter), Some(cursor)) => {
-                Position::of_page(through, filter.resume_token(&self.query, cursor, last))
-            }
-            (Some(_), None) => Position::new(through, last),
-            (None, _) => Position::of_feed(through, self.feed.unwrap_or_else(|| new_feed(view, last))),
+        let hasher = view.handle.hasher();
+        let position = match moment {
+            _ if !has_more => Position::new(through, moment.map_or(last, |moment| moment.index)),
+            Some(moment) => Position::of_page(through, moment, last, hasher),
+            None => Position::of_page(
+                through,
+                &Moment::new(&view.history, &self.query, last, hasher),
+                last,
+                hasher,
+            ),
         };
-        position.with_query(self.query_hash)
+        position.with_query(self.query_hash).with_end(last)
     }
 
     /// Returns the first page of a scan, and the permit for its memory. Backwards, it ends at [`Selection::first_in`].
@@ -221,7 +247,7 @@ impl Selection {
         deadline: Instant,
     ) -> Result<(Page, Option<PagePermit>), ReadError> {
         match scan.direction {
-            Direction::Forward => self.check_start(view, scan.range.after.next())?,
+            Direction::Forward => self.check_resume(view, scan.range.after.next(), deadline).await?,
             Direction::Backward => scan.range.after = scan.range.after.max(self.first_in(view).previous()),
         }
         if let Some(filter) = state {
@@ -236,7 +262,13 @@ impl Selection {
             let Page { entries: stored, mut through } =
                 page.within_match_budget(self.query.term_count()).await;
             let is_full = stored.len() >= limit;
-            let mut entries = self.select(view, stored, state)?;
+            let mut entries = match state {
+                Some(filter) if filter.has_undecided_category(&self.query.items, scan.range.after) => {
+                    let filter = Box::pin(self.with_streams(view, filter, &stored, deadline)).await?;
+                    self.select(view, stored, Some(&filter))?
+                }
+                _ => self.select(view, stored, state)?,
+            };
             // If all of a small page was hidden, read it again, once, at the default size. Otherwise a read with a limit of 1
             // would take a request for each entry of a deleted stream.
             if entries.is_empty() && is_full && scan.bounds.entries < PAGE.entries {
@@ -250,6 +282,27 @@ impl Selection {
             }
             return Ok((Page { entries, through }, permit));
         }
+    }
+
+    /// The filter with the bounds of the streams of these entries.
+    async fn with_streams(
+        &self,
+        view: &ReadView,
+        filter: &StateFilter,
+        stored: &[(Index, LogEntry)],
+        deadline: Instant,
+    ) -> Result<StateFilter, ReadError> {
+        let mut tags = BTreeSet::new();
+        for (index, logged) in stored {
+            tags.extend(
+                filter.undecided_streams(&self.query.items, *index, &logged.entry).map(str::to_owned),
+            );
+        }
+        let filter = filter.clone();
+        view.search(filter.through, deadline, move |source| {
+            filter.with_streams(source, tags.iter().map(String::as_str))
+        })
+        .await
     }
 
     /// What this reader gets of these stored entries. Deletions are applied first, because they can take the tag that matched.
@@ -268,9 +321,9 @@ impl Selection {
             });
         } else if self.has_notices {
             // A reader that began after a redaction has never had the payload.
-            let seen = self.feed.unwrap_or_default().seen;
-            entries.retain(|(index, LogEntry { entry, .. })| match entry.redacted_stream() {
-                Some(_) => *index > seen && self.query.matches_notice(entry),
+            let erasures = self.feed.unwrap_or_default().token.erasures;
+            entries.retain(|(_, LogEntry { entry, .. })| match entry.redacted_stream() {
+                Some(_) => entry.redacted_by() > erasures && self.query.matches_notice(entry),
                 None if self.is_filtered() => self.query.matches(entry) || self.query.matches_notice(entry),
                 None => !entry.is_system(),
             });
@@ -281,6 +334,14 @@ impl Selection {
             entries.retain(|(_, logged)| !logged.entry.is_system());
         }
         Ok(entries)
+    }
+
+    /// As [`Selection::messages`], but usually as one [placeholder](codec::encoded_page), which saves the allocations of each entry.
+    pub(super) fn encoded(&self, entries: Vec<(Index, LogEntry)>) -> Vec<v1::Entry> {
+        if self.grant.is_some() || entries.is_empty() {
+            return self.messages(entries);
+        }
+        vec![codec::encoded_page(encode_page(entries))]
     }
 
     /// Selected entries as messages, without the tags that the grant may not read.
@@ -296,7 +357,10 @@ impl Selection {
 
 /// The token of a feed that begins with nothing, when the log ends at `last`. The view may be newer than that.
 pub(super) fn new_feed(view: &ReadView, last: Index) -> ResumeToken {
-    ResumeToken::of_feed(&view.history, last.max(view.history.manifest.last_changed))
+    ResumeToken {
+        erasures: last,
+        ..ResumeToken::of_feed(&view.history, last.max(view.history.manifest.last_changed))
+    }
 }
 
 /// The mode in a request. An unknown one is not taken for the default.

@@ -1,23 +1,25 @@
 //! Subscriptions: entries from a position on, then new ones as they are applied.
 
-use super::pages::{self, PAGE, PagePermit};
-use super::selection::{Selection, new_feed};
-use super::{consistency, time_search};
+use super::pages::{self, MAX_PAGE, PAGE, PagePermit};
+use super::redactions::Redactions;
+use super::selection::{Mode, Selection};
+use super::start::{self, Beginning};
+use super::time_search;
 use crate::log_id;
 use crate::position::Position;
 use crate::service::permits::Permit;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::history::Range;
-use synod_log::reads::ResumeToken;
+use synod_log::reads::whole_appends;
+use synod_log::value::LogEntry;
 use synod_log::{ClusterId, Index, Time};
 use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::driver::{Handle, Position as AppliedPosition, StatusSummary, TailReader};
 use synod_member::replica::log_view::{ReadError, ReadView, Scan, with_view};
 use synod_member::replica::shared::Shared;
 use synod_member::replica::tag_index::MatchWatch;
-use synod_proto::Timestamp;
-use synod_proto::v1::subscribe_request::{End, Start};
+use synod_proto::v1::subscribe_request::End;
 use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
     CaughtUp, Entry, Failure, Heartbeat, Reason, Resource, SubscribeRequest, SubscribeResponse,
@@ -43,6 +45,7 @@ pub(crate) struct Subscription {
     selection: Selection,
     format: Format,
     log: ClusterId,
+    redactions: Redactions,
     /// `through` of the last message.
     reported: Index,
     /// The last requested index.
@@ -72,6 +75,18 @@ pub(crate) struct Message {
     _permit: Option<PagePermit>,
 }
 
+/// What one message takes from the log.
+struct Batch {
+    entries: Vec<Entry>,
+    redacted: Vec<Entry>,
+    /// It has all matches up to this index.
+    through: Index,
+    permit: Option<PagePermit>,
+}
+
+/// Selected entries, the index up to which they are complete, and their permit.
+type Selected = (Vec<(Index, LogEntry)>, Index, Option<PagePermit>);
+
 /// The next step of the subscription.
 enum Step {
     /// There may be entries to send, up to this applied index.
@@ -87,7 +102,7 @@ impl Subscription {
     /// Determines the start and the end. If this needs a fresh view, it waits for one until `deadline`.
     pub(crate) async fn begin(
         shared: Arc<Shared>,
-        mut request: SubscribeRequest,
+        request: SubscribeRequest,
         mut selection: Selection,
         format: Format,
         permit: Permit,
@@ -96,38 +111,21 @@ impl Subscription {
         ensure_active(&shared)?;
         failure::ensure_not_moved(&shared)?;
         let (handle, log) = (shared.handle(), log_id::current(&shared)?);
-        let position = resolve_position(&shared, &selection, &mut request)?;
-        // These refer to the log's present state, which a lagging member does not know.
-        let needs_linearizable_read = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
-            || matches!(request.end, Some(End::Tail(_)));
-        let mut last = if needs_linearizable_read {
-            consistency::read_point(&shared, None, deadline).await?.1
-        } else {
-            handle.position().index
-        };
-        if selection.has_notices && matches!(request.end, Some(End::Tail(_))) {
-            last = last.max(wait_for_markers(&handle, deadline).await?);
-        }
-        let not_before = match &request.start {
-            Some(Start::Time(time)) => Some(parse_time(time)?),
-            _ => position.and_then(|position| position.pending_start_time()),
-        };
-        let next = Box::pin(find_start(&handle, &request, position, &mut selection, last, deadline)).await?;
-        if matches!(request.start, Some(Start::Consumer(_))) {
-            // Another owner may have moved it since the tail was read.
-            last = last.max(next.previous());
-        }
-        let until = match request.end {
+        let end = request.end;
+        let Beginning { next, last, not_before } =
+            Box::pin(start::resolve(&shared, request, &mut selection, deadline)).await?;
+        let until = match end {
             None => None,
             Some(End::Until(index)) => Some(Index(index)),
             Some(End::Tail(_)) => Some(last),
         };
         if until.is_none_or(|until| next <= until) {
             // Before the response begins, so that it has an error status over HTTP.
-            selection.check_start(&ReadView::new(&handle), next)?;
+            check_resume(&handle, &selection, next, deadline).await?;
         }
         Ok(Subscription {
             _tail_reader: handle.tail_reader(),
+            redactions: Redactions::new(next, last),
             positions: handle.watch(),
             summary: handle.watch_summary(),
             shared,
@@ -152,7 +150,7 @@ impl Subscription {
             if self.until.is_some_and(|until| self.next > until) {
                 return Ok(self.has_progress().then(|| self.notice(None)));
             }
-            self.selection.check_start(&ReadView::new(&self.handle), self.next)?;
+            check_resume(&self.handle, &self.selection, self.next, Instant::now() + HEARTBEAT).await?;
             if let Some(last) = self.catching_up.filter(|last| self.next > *last) {
                 self.catching_up = None;
                 let event = Event::CaughtUp(CaughtUp { last_index: last.0 });
@@ -201,14 +199,19 @@ impl Subscription {
     }
 
     fn response(&mut self, entries: Vec<Entry>, event: Option<Event>) -> SubscribeResponse {
+        if let Some(feed) = self.selection.feed.as_mut().filter(|feed| feed.has_notices) {
+            feed.advance(&self.handle.applied_history().read().history, self.next.previous());
+        }
         (self.reported, self.last_message) = (self.next.previous(), Instant::now());
         SubscribeResponse {
             entries,
+            redacted: Vec::new(),
             through: self.reported.0,
-            position: Position::of_feed(self.reported, self.selection.feed.unwrap_or_default())
+            position: Position::of_feed(self.reported, self.selection.feed.unwrap_or_default().token)
+                .with_end(self.handle.position().index)
                 .with_query(self.selection.query_hash)
                 .with_start_time(self.not_before)
-                .to_text(self.log),
+                .into_text(self.log),
             event,
         }
     }
@@ -227,40 +230,95 @@ impl Subscription {
     async fn read(&mut self, through: Index) -> Result<Option<Message>> {
         let (from, deadline) = (self.next.0, self.last_message + HEARTBEAT);
         let range = Range { after: self.next.previous(), through };
-        let (mut entries, searched, permit) = tokio::select! {
+        let Batch { mut entries, redacted, through: searched, permit } = tokio::select! {
             biased;
-            page = with_view(&self.handle, deadline, |view| self.page(view, range, deadline)) => page?,
+            batch = self.batch(range, deadline) => batch?,
             () = self.shared.stopped() => return Err(failure::stopping().into()),
         };
         self.next = searched.next();
         if let Some(time) = self.not_before {
             entries.retain(|entry| time_search::is_at_or_after(entry, time));
         }
-        let Some(first_entry) = entries.first() else { return Ok(None) };
-        // Times never decrease along the log, so all later entries are new enough.
-        self.not_before = None;
+        if !entries.is_empty() {
+            // Times never decrease along the log, so all later entries are new enough.
+            self.not_before = None;
+        } else if redacted.is_empty() {
+            return Ok(None);
+        }
         // The placeholder of an encoded page has the index 0.
-        let first = Some(first_entry.index.max(from));
-        Ok(Some(Message { response: self.response(entries, None), first, _permit: permit }))
+        let first =
+            entries.first().filter(|_| redacted.is_empty()).map_or(from, |entry| entry.index.max(from));
+        let response = SubscribeResponse { redacted, ..self.response(entries, None) };
+        Ok(Some(Message { response, first: Some(first), _permit: permit }))
     }
 
-    /// The first entries of `range`, the index up to which they are complete, and their permit.
-    async fn page(
-        &self,
-        view: ReadView,
-        range: Range,
-        deadline: Instant,
-    ) -> Result<(Vec<Entry>, Index, Option<PagePermit>), ReadError> {
-        if self.format == Format::EncodedPages && view.is_unchanged_from(range.after.next()) {
-            // The subscribers who wait for a permit then find this page in the cache.
-            let permit = pages::acquire_permit().await;
-            if let Some((entries, through)) = pages::encoded_pages(&view, range).await? {
+    /// The first matches of `range`.
+    async fn batch(&self, range: Range, deadline: Instant) -> Result<Batch, ReadError> {
+        if self.format == Format::EncodedPages
+            && let Some(batch) = with_view(&self.handle, deadline, |view| shared_batch(view, range)).await?
+        {
+            return Ok(batch);
+        }
+        let (mut entries, mut through, permit) = Box::pin(self.whole_appends(range, deadline)).await?;
+        let mut redacted = Vec::new();
+        if self.selection.has_notices && self.selection.mode != Mode::Raw {
+            let listed = Redactions::take_markers(&mut entries, &mut through);
+            redacted = Box::pin(self.redactions.read(
+                &self.selection,
+                &listed,
+                |view| self.own_view(view),
+                &self.handle,
+                deadline,
+            ))
+            .await?;
+        }
+        Ok(Batch {
+            entries: self.selection.messages(entries),
+            redacted: self.selection.messages(redacted),
+            through,
+            permit,
+        })
+    }
+
+    /// The first matches of `range`, up to the end of an append. A reader that applies each message in a transaction then never
+    /// shows half of a transfer.
+    async fn whole_appends(&self, range: Range, deadline: Instant) -> Result<Selected, ReadError> {
+        let (mut entries, through, permit) = self.page(Scan::forward(range, PAGE), deadline).await?;
+        let whole = whole_appends(&entries, through);
+        let Some((cut, logged)) = entries.get(whole).filter(|_| through < range.through) else {
+            return Ok((entries, through, permit));
+        };
+        let mut append =
+            Range { after: cut.previous(), through: logged.entry.append_end(*cut).min(range.through) };
+        entries.truncate(whole);
+        if whole > 0 {
+            return Ok((entries, append.after, permit));
+        }
+        // The first append is larger than a page. Readers that waited for a second permit would deadlock, so it is read again.
+        drop(permit);
+        loop {
+            let (more, through, permit) = self.page(Scan::forward(append, MAX_PAGE), deadline).await?;
+            entries.extend(more);
+            if through >= append.through {
                 return Ok((entries, through, permit));
             }
+            append.after = through;
         }
-        let (page, permit) =
-            Box::pin(self.selection.page(&view, Scan::forward(range, PAGE), None, deadline)).await?;
-        Ok((self.selection.messages(page.entries), page.through, permit))
+    }
+
+    async fn page(&self, scan: Scan, deadline: Instant) -> Result<Selected, ReadError> {
+        let attempt =
+            |view| async move { self.selection.page(&self.own_view(view), scan, None, deadline).await };
+        let (page, permit) = with_view(&self.handle, deadline, attempt).await?;
+        Ok((page.entries, page.through, permit))
+    }
+
+    /// A consumer still gets the entries that were deleted after its registration.
+    fn own_view(&self, view: ReadView) -> ReadView {
+        match self.selection.feed {
+            Some(feed) if feed.is_consumer => view.without_deletions_after(feed.token.deletions),
+            _ => view,
+        }
     }
 
     /// Waits until there is something to do. With a query, the tag index wakes the subscription only for a possible match.
@@ -295,78 +353,33 @@ impl Subscription {
     }
 }
 
-/// What the subscriber has got before, if anything. With a position, the request's start becomes an index.
-fn resolve_position(
-    shared: &Shared,
-    selection: &Selection,
-    request: &mut SubscribeRequest,
-) -> Result<Option<Position>> {
-    let position = Position::parse(shared, &request.position, || selection.query_hash)?;
-    match (position, &request.start) {
-        // A client that continues at an index has the earlier entries, and must learn if later ones are gone.
-        (None, Some(Start::From(from @ 2..))) => {
-            return Ok(Some(Position::new(Index(from - 1), Index(from - 1))));
-        }
-        (None, _) => {}
-        (Some(position), Some(Start::From(from))) => {
-            request.start = Some(Start::From(position.start(*from, false)?.0))
-        }
-        (Some(position), _) => request.start = Some(Start::From(position.start(0, false)?.0)),
+/// The encoded pages at the start of `range`, if all subscribers get the same entries there.
+async fn shared_batch(view: ReadView, range: Range) -> Result<Option<Batch>, ReadError> {
+    if !view.is_unchanged_from(range.after.next()) {
+        return Ok(None);
     }
-    Ok(position)
+    // The subscribers who wait for a permit then find this page in the cache.
+    let permit = pages::acquire_permit().await;
+    let pages = pages::encoded_pages(&view, range).await?;
+    Ok(pages.map(|(entries, through)| Batch { entries, redacted: Vec::new(), through, permit }))
 }
 
-/// Finds the first index of a subscription, in a log that ends at `last`, and records in its selection what it has seen.
-async fn find_start(
+/// Fails if the subscription cannot continue at `next`.
+async fn check_resume(
     handle: &Handle,
-    request: &SubscribeRequest,
-    position: Option<Position>,
-    selection: &mut Selection,
-    last: Index,
+    selection: &Selection,
+    next: Index,
     deadline: Instant,
-) -> Result<Index> {
-    let view = ReadView::new(handle);
-    let at = |seen| Some(ResumeToken::of_feed(&view.history, seen));
-    let requested = position.map(|position| position.feed(&view.history));
-    selection.feed = Some(requested.unwrap_or_else(|| new_feed(&view, last)));
-    Ok(match &request.start {
-        Some(Start::From(0)) | None => {
-            let message = "a subscription needs a `position` or a start, and indexes begin at 1: set `from` to 1, or `now`";
-            return Err(failure::rejected(Reason::Invalid.of(Resource::Index), message).into());
-        }
-        Some(Start::From(index)) => Index(*index),
-        Some(Start::FirstRetained(_)) => selection.start_with_retained(&view),
-        Some(Start::Now(_)) => last.next(),
-        Some(Start::Consumer(name)) => {
-            let done = consumer_position(handle, name).await?;
-            if done > Index(0) {
-                // The consumer is intact, so a gap after its position is from before it was put there.
-                selection.feed = at(done);
-                selection.feed = at(selection.feed_gap(&view, done.next()).unwrap_or(done));
-            }
-            done.next()
-        }
-        Some(Start::Time(time)) => {
-            let index = time_search::index_at(handle, parse_time(time)?, deadline).await?;
-            index.max(selection.start_with_retained(&ReadView::new(handle)))
-        }
-    })
-}
-
-/// An applied index up to which the log has the redaction markers of all erasures so far.
-async fn wait_for_markers(handle: &Handle, deadline: Instant) -> Result<Index> {
-    let removals = || handle.applied_history().read().history.removals.clone();
-    let erasure = removals().last_erasure;
-    consistency::wait_for_follow_up(handle, erasure, deadline).await;
-    let now = removals();
-    if now.followed.through < erasure {
-        return Err(failure::rejected(
-            Reason::Behind,
-            "the leader has yet to append the markers of an erasure: retry",
-        )
-        .into());
+) -> Result<(), ReadError> {
+    let last_changed = handle.applied_history().read().history.manifest.last_changed;
+    if next > last_changed {
+        return Ok(());
     }
-    Ok(handle.applied(now.last_redaction_marker, deadline).await?)
+    // Boxed, so that an idle subscription does not carry the state of a search.
+    Box::pin(with_view(handle, deadline, |view| async move {
+        selection.check_resume(&view, next, deadline).await
+    }))
+    .await
 }
 
 /// Waits until entry `next` is applied and, with a filter, until there may be a match or `bound` is applied. Returns the
@@ -385,25 +398,6 @@ async fn wait_for_entries(
         }
     }
     positions.wait_for(|position| position.index >= next).await.ok().map(|position| position.index)
-}
-
-/// Parses the time in a request.
-fn parse_time(wire: &Timestamp) -> Result<Time> {
-    synod_proto::micros(wire).map(Time).ok_or_else(|| {
-        let message = "the time is invalid or before 1970";
-        failure::rejected(Reason::Invalid, message).into()
-    })
-}
-
-/// The position of a consumer.
-async fn consumer_position(handle: &Handle, name: &str) -> Result<Index> {
-    let own = name.to_owned();
-    let read = handle.inspect(move |state| {
-        state.consumers().check_intact(&own).map(|()| state.consumers().positions.get(&own).copied())
-    });
-    let index = read.await?.transpose().map_err(|error| failure::rejection(&error.into()));
-    let index = index.map_err(|error| failure::of_consumer(name, error))?.flatten();
-    Ok(index.ok_or_else(|| failure::unknown_consumer(name))?)
 }
 
 /// The reason for ending the stream of a reader that does not read.

@@ -1,16 +1,15 @@
 //! Tables: the last entries of a category's streams (docs: decisions/0169).
 
-mod rows;
 mod watch;
 
 use super::permits::Permit;
 use super::read::consistency;
 use super::read::pages::Page;
+use super::read::rows::{self, RowReader};
 use super::read::selection::Mode;
+use super::read::truncation::{self, Purpose};
 use super::{RequestContext, Service};
-use rows::RowReader;
 use std::sync::Arc;
-use std::time::Duration;
 use synod_log::{Index, limits};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
@@ -18,12 +17,9 @@ use synod_member::replica::log_view::{NameKind, ReadError, ReadView};
 use synod_net::access::is_category;
 use synod_net::connections::ResponseMemory;
 use synod_proto::v1::*;
-use tokio::time::Instant;
 
 /// Largest number of keys in one request.
 const MAX_KEYS: usize = 256;
-/// Timeout of the check for a new rule. The deadline of an append's stream may have passed long ago.
-const RULE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The beginning of the tags of a table's keys with this prefix.
 fn tag_prefix(table: &str, prefix: &str) -> Result<String> {
@@ -47,9 +43,11 @@ pub(crate) fn row_tag(table: &str, key: &str) -> Result<String> {
     }
 }
 
-/// Fails if the default retention may have removed rows.
+/// Fails if the default retention may remove rows, or has.
 fn check_complete(handle: &Handle, table: &str) -> Result<()> {
-    let first = rows::selection(format!("{table}:*"), Mode::Default)?.first_in(&ReadView::new(handle));
+    let selection = rows::selection(format!("{table}:*"), Mode::Default)?;
+    truncation::check_read(handle, &selection.query, Purpose::Table)?;
+    let first = selection.first_in(&ReadView::new(handle));
     if first <= Index(1) {
         return Ok(());
     }
@@ -57,32 +55,15 @@ fn check_complete(handle: &Handle, table: &str) -> Result<()> {
         return Err(ReadError::Lost { through }.into());
     }
     let message = format!(
-        "the default retention may have removed rows of this table: add the retention rule {{category: {table}, keepLast: 1}}, \
-         and then run `synod admin accept-loss --category {table}`"
+        "a former `truncate` rule may have removed rows of this table: to accept that, run `synod admin accept-loss --category {table}`"
     );
     Err(Failure { first_index: Some(first.0), ..failure::rejected(Reason::Compacted, message) }.into())
 }
 
 /// Fails if the default retention would remove the rows of this table, so that the first put says what is missing.
 pub(super) async fn check_protected(handle: &Handle, table: &str) -> Result<()> {
-    let prefix = tag_prefix(table, "")?;
-    let is_protected = || {
-        let has_rule = handle.applied_history().read().history.removals.floors.stream_rule(&prefix).is_some();
-        has_rule || handle.summary().settings.is_none_or(|settings| settings.retention == Default::default())
-    };
-    if is_protected() {
-        return Ok(());
-    }
-    // The rule may have been set through another member a moment ago.
-    handle
-        .read_point(synod_paxos::Consistency::Linearizable, Instant::now() + handle.extend(RULE_TIMEOUT))
-        .await?;
-    if is_protected() {
-        return Ok(());
-    }
-    Err(failure::invalid(format!(
-        "the default retention would remove the rows of this table: add the retention rule {{category: {table}, keepLast: 1}}"
-    )))
+    let selection = rows::selection(tag_prefix(table, "")? + "*", Mode::Default)?;
+    truncation::check_write(handle, &selection.query, Purpose::Table).await
 }
 
 fn memory(rows: &[Row], permit: Permit) -> ResponseMemory {
@@ -112,8 +93,9 @@ impl Service {
         let permit = self.read_permit(context)?;
         let (handle, read_point) =
             consistency::data_read_point(&self.shared, consistency, context.deadline).await?;
-        let response =
-            RowReader { handle: &handle, read_point, deadline: context.deadline }.get(&tags).await?;
+        let response = RowReader { handle: &handle, read_point, is_exact: false, deadline: context.deadline }
+            .get(&tags)
+            .await?;
         // Also if all rows were found: another stream's rule may have kept an older value.
         check_complete(&handle, &table)?;
         Ok(Page { memory: memory(&response.rows, permit), response, permit: None })
@@ -122,30 +104,26 @@ impl Service {
     pub(crate) async fn list_rows(
         &self,
         context: &RequestContext,
-        ListRowsRequest { table, prefix, after, limit, consistency }: ListRowsRequest,
+        ListRowsRequest { table, prefix, after, limit, consistency, position }: ListRowsRequest,
     ) -> Result<Page<ListRowsResponse>> {
         let (prefix, deadline) = (context.check_table(&table, &prefix)?, context.deadline);
+        let list = self.begin_list(context, &prefix, &position, consistency).await?;
         let permit = self.read_permit(context)?;
-        let (handle, through) = consistency::data_read_point(&self.shared, consistency, deadline).await?;
-        let page = ListTypesRequest {
-            after: format!("{table}:{after}"),
-            limit,
-            consistency: Some(at_least(through)),
-        };
-        let (listing, next) = self.list_names(context, NameKind::Stream, &prefix, page).await?;
-        let tags = Vec::from_iter(
-            listing.names.into_iter().filter(|(_, last)| !last.is_tombstone).map(|(tag, _)| tag),
-        );
-        let mut rows = RowReader { handle: &handle, read_point: through, deadline }.read(&tags).await?.rows;
+        let (names, next) = self
+            .list_names(context, &list, NameKind::Stream, &prefix, format!("{table}:{after}"), limit)
+            .await?;
+        let tags = Vec::from_iter(names.into_keys());
+        let mut rows = list.rows(deadline).read(&tags).await?.rows;
         let next = match rows.last() {
             Some(last) if rows.len() < tags.len() => last.key.clone(),
             _ => next.split_once(':').unwrap_or_default().1.to_owned(),
         };
         rows.retain(|row| row.version > 0);
-        check_complete(&handle, &table)?;
+        check_complete(&list.handle, &table)?;
+        let position = list.finish(!next.is_empty())?;
         Ok(Page {
             memory: memory(&rows, permit),
-            response: ListRowsResponse { rows, next, through: through.0 },
+            response: ListRowsResponse { rows, next, through: list.moment.index.0, position },
             permit: None,
         })
     }

@@ -1,11 +1,12 @@
-//! The watch of a table: note the tail, list the rows up to it, and subscribe from there.
+//! The watch of a table: list the rows at one index, and subscribe from there.
 
-use super::{at_least, rows};
+use super::at_least;
 use crate::log_id;
 use crate::position::Position;
 use crate::service::permits::Permit;
 use crate::service::read::consistency;
 use crate::service::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
+use crate::service::read::rows;
 use crate::service::read::selection::Mode;
 use crate::service::read::subscription::{Format, Subscription};
 use crate::service::{RequestContext, ResponseStream, Service};
@@ -13,10 +14,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
 use synod_member::failure::{self, Result};
-use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
-    Entry, ListRowsRequest, Reason, Resource, Row, SubscribeRequest, Tombstone, WatchTableRequest,
-    WatchTableResponse,
+    Entry, ListRowsRequest, ListRowsResponse, Reason, Resource, Row, SubscribeRequest, Tombstone,
+    WatchTableRequest, WatchTableResponse,
 };
 use tokio::time::Instant;
 
@@ -24,8 +24,12 @@ use tokio::time::Instant;
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 enum Phase {
-    /// The keys after this one remain to be listed.
-    Listing(String, Permit),
+    /// The keys after this one remain to be listed, at this position.
+    Listing {
+        after: String,
+        position: String,
+        permit: Permit,
+    },
     Following(Box<Subscription>),
 }
 
@@ -36,8 +40,6 @@ struct Watcher {
     prefix: String,
     /// The subscription has delivered every change up to this index.
     position: Index,
-    /// Whether the client has the rows that the list left out because they had changed.
-    is_complete: bool,
     /// Changes that did not fit the last message.
     unsent: Vec<Row>,
 }
@@ -45,55 +47,56 @@ struct Watcher {
 impl Watcher {
     async fn next(&mut self, phase: Phase) -> Result<(WatchTableResponse, Phase)> {
         match phase {
-            Phase::Listing(after, permit) => {
-                let (rows, next) = Box::pin(self.list(after)).await?;
-                let phase = if next.is_empty() {
-                    self.subscribe(permit).await?
-                } else {
-                    Phase::Listing(next, permit)
-                };
-                Ok((WatchTableResponse { rows, through: None }, phase))
+            Phase::Listing { after, position, permit } => {
+                let ListRowsResponse { rows, next, through, position } =
+                    Box::pin(self.list(after, position)).await?;
+                self.position = Index(through);
+                if !next.is_empty() {
+                    return Ok((
+                        WatchTableResponse { rows, through: None },
+                        Phase::Listing { after: next, position, permit },
+                    ));
+                }
+                let phase = self.subscribe(Position::new(self.position, self.position), permit).await?;
+                Ok((WatchTableResponse { rows, through: Some(through) }, phase))
             }
             Phase::Following(mut subscription) => {
                 if self.unsent.is_empty() {
                     self.receive(&mut subscription).await?;
                 }
                 let rest = self.unsent.split_off(rows::page_length(&self.unsent));
-                let through = rest.first().map_or(self.position.0, |row| row.version - 1);
                 let rows = std::mem::replace(&mut self.unsent, rest);
-                let message = WatchTableResponse { rows, through: self.is_complete.then_some(through) };
+                let message =
+                    WatchTableResponse { rows, through: self.unsent.is_empty().then_some(self.position.0) };
                 Ok((message, Phase::Following(subscription)))
             }
         }
     }
 
-    /// A page of the rows that have not changed since the start, and `after` of the next page.
-    async fn list(&mut self, after: String) -> Result<(Vec<Row>, String)> {
+    async fn list(&mut self, after: String, position: String) -> Result<ListRowsResponse> {
         let (table, prefix) = (self.table.clone(), self.prefix.clone());
         let request = ListRowsRequest {
             table,
             prefix,
             after,
+            position,
             limit: u32::MAX,
             consistency: Some(at_least(self.position)),
         };
         self.context.deadline = Instant::now() + self.service.shared.handle().extend(PAGE_TIMEOUT);
-        let mut page = loop {
+        loop {
             match self.service.list_rows(&self.context, request.clone()).await {
                 // A failure would make the client start over.
                 Err(busy)
                     if busy.reason() == Reason::Backpressure && Instant::now() < self.context.deadline => {}
-                page => break page?.response,
+                page => return Ok(page?.response),
             }
             tokio::time::sleep(failure::BACKPRESSURE_RETRY_HINT).await;
-        };
-        page.rows.retain(|row| row.version <= self.position.0);
-        Ok((page.rows, page.next))
+        }
     }
 
-    async fn subscribe(&self, permit: Permit) -> Result<Phase> {
-        let position =
-            Position::new(self.position, self.position).to_text(log_id::current(&self.service.shared)?);
+    async fn subscribe(&self, position: Position, permit: Permit) -> Result<Phase> {
+        let position = position.into_text(log_id::current(&self.service.shared)?);
         let request = SubscribeRequest { position, ..SubscribeRequest::default() };
         let selection = rows::selection(format!("{}:*", self.table), Mode::Default)?.with_notices(true);
         let (shared, deadline) = (self.service.shared.clone(), self.context.deadline);
@@ -104,12 +107,11 @@ impl Watcher {
     async fn receive(&mut self, subscription: &mut Subscription) -> Result<()> {
         let message = subscription.message().await?.ok_or_else(failure::stopping)?.response;
         // A redacted row keeps its version, so the change cannot be sent as a row.
-        if message.entries.iter().any(|entry| entry.redaction_marker && self.keys(entry).next().is_some()) {
+        if message.redacted.iter().any(|entry| self.keys(entry).next().is_some()) {
             let message = "an erasure has redacted rows: discard the copy, and watch without `after`";
             return Err(failure::rejected(Reason::Compacted, message).into());
         }
         self.position = Index(message.through);
-        self.is_complete |= matches!(message.event, Some(Event::CaughtUp(_)));
         self.unsent = message.entries.iter().flat_map(|entry| self.changes(entry)).collect();
         Ok(())
     }
@@ -142,19 +144,19 @@ impl Service {
         let permit = self.subscriber_permit(context)?;
         let position = match after {
             Some(after) => Index(after.min(u64::MAX - 1)),
-            None => {
-                // A marker that comes after the list would reset the watch, although the list has the redacted rows.
-                let (handle, _) = consistency::read_point(&self.shared, None, context.deadline).await?;
-                let erasure = handle.applied_history().read().history.removals.last_erasure;
-                consistency::wait_for_follow_up(&handle, erasure, context.deadline).await
-            }
+            None => consistency::read_point(&self.shared, None, context.deadline).await?.1,
         };
-        let (service, context, is_complete) = (self.clone(), context.clone(), after.is_some());
-        let watcher = Watcher { service, context, table, prefix, position, is_complete, unsent: Vec::new() };
-        let phase = if is_complete {
-            watcher.subscribe(permit).await?
-        } else {
-            Phase::Listing(String::new(), permit)
+        let watcher = Watcher {
+            service: self.clone(),
+            context: context.clone(),
+            table,
+            prefix,
+            position,
+            unsent: Vec::new(),
+        };
+        let phase = match after {
+            Some(_) => watcher.subscribe(Position::of_index(position), permit).await?,
+            None => Phase::Listing { after: String::new(), position: String::new(), permit },
         };
         let messages = futures::stream::try_unfold((watcher, phase), |(mut watcher, phase)| async move {
             let (message, phase) = watcher.next(phase).await?;

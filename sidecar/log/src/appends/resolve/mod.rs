@@ -179,11 +179,12 @@ impl Attempt {
     ) -> Option<Result<Reply, ApplyError>> {
         let append = self.operation.as_append_mut()?;
         match result {
-            SearchResult::Checked(check, further, jobs) => {
+            SearchResult::Checked(check, further, jobs, dependencies) => {
                 self.searches = self.searches.saturating_add(1);
                 append.set_check(check);
                 append.set_further_conflicts(&further);
-                append.preconditions.get_or_insert_default().jobs = jobs;
+                let preconditions = append.preconditions.get_or_insert_default();
+                (preconditions.jobs, preconditions.dependencies) = (jobs, dependencies);
             }
             // The key of a deleted entry ends with the deduplication window, whether or not a purge has dropped it yet.
             SearchResult::KeyFound { index, is_gone: true, .. }

@@ -4,12 +4,14 @@
 //! The index has only *terms*, the hashes of tags and types, and it still lists deleted entries. So what it finds is a *candidate*,
 //! which may have to be read. Each search has a budget, so that no request can stall the others.
 
+use crate::appends::Dependencies;
 use crate::history::Range;
 use crate::limits;
 use crate::query::{Query, QueryItem, TermHash, TermQuery};
-use crate::reads::{FirstMatch, Source, StateFilter, first_matches};
+use crate::reads::{FirstMatch, Source, StateCheck, StateFilter, first_matches};
 use crate::types::{Index, RequestId};
 use crate::value::{Append, Condition, Entry, IndexCheck, JobCheck, SystemEntryKind};
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -34,6 +36,8 @@ pub struct Search {
     pub(crate) conditions: Vec<ConditionSearch>,
     /// The jobs that the append acknowledges.
     jobs: Vec<Index>,
+    /// The check of a cached state, if the stream cache has made it and this is the first search.
+    state: Option<StateCheck>,
 }
 
 /// The search for a conflict with one condition.
@@ -52,7 +56,7 @@ pub(crate) struct ConditionSearch {
 #[derive(Debug)]
 pub enum SearchResult {
     /// No retained entry has the key. The list has the conflict of each condition after the first.
-    Checked(IndexCheck, Vec<Option<Index>>, Option<JobCheck>),
+    Checked(IndexCheck, Vec<Option<Index>>, Option<JobCheck>, Option<Box<Dependencies>>),
     /// The entry at `index` has the key's hash.
     KeyFound {
         /// Its index.
@@ -87,6 +91,11 @@ impl Search {
             request,
             is_expensive: false,
             is_repeated: false,
+            state: append
+                .preconditions
+                .as_ref()
+                .filter(|known| known.first_checked.is_none())
+                .and_then(|known| known.dependencies.as_ref()?.state.clone()),
             key: append.indexed_key().map(|record| record.key.to_vec()),
             key_clear_through: through.max(collision),
             conditions: conditions.collect(),
@@ -124,14 +133,49 @@ impl Search {
                 FirstMatch::Exhausted => return Ok(SearchResult::Exhausted),
             });
         }
+        let mut dependencies = Dependencies { state: self.state.clone(), ..Dependencies::default() };
+        for (condition, conflict) in self.conditions.iter().zip(&conflicts) {
+            condition.add_dependencies(source, *conflict, &mut dependencies)?;
+        }
+        let dependencies = (dependencies != Dependencies::default()).then(|| Box::new(dependencies));
         let conflict = if conflicts.is_empty() { None } else { conflicts.remove(0) };
         let check =
             IndexCheck { change_count: source.history().change_count(), through: source.through(), conflict };
-        Ok(SearchResult::Checked(check, conflicts, self.check_jobs(source)?))
+        Ok(SearchResult::Checked(check, conflicts, self.check_jobs(source)?, dependencies))
     }
 }
 
 impl ConditionSearch {
+    fn add_dependencies<S: Source>(
+        &self,
+        source: &S,
+        conflict: Option<Index>,
+        all: &mut Dependencies,
+    ) -> Result<(), S::Error> {
+        let (condition, Some(names)) = (&self.condition, &self.names) else { return Ok(()) };
+        if let [item] = &names.items[..]
+            && let Some(tag) = item.whole_stream()
+        {
+            let has_version = conflict.is_none() && condition.after <= source.through();
+            if has_version && all.state.is_none() && StateCheck::is_needed(source.history(), condition) {
+                all.state = Some(StateCheck::search(source, tag, condition.state_index)?);
+            }
+            return Ok(());
+        }
+        // Otherwise apply would take each entry and deletion in a busy category for one that may hide the conflict.
+        if let Some(index) = conflict.filter(|index| condition.after == Index(0) && !source.is_remote(*index))
+            && let Some(entry) = source.entry(index)?
+        {
+            let is_matched_by =
+                |tag: &&str| names.items.iter().any(|item| item.tags.is_empty() || item.covers(tag));
+            all.conflicts
+                .entry(index)
+                .or_default()
+                .extend(entry.tags().filter(is_matched_by).map(|tag| source.hasher().tag(tag)));
+        }
+        Ok(())
+    }
+
     /// Finds an entry that makes the condition fail.
     fn find_conflict<S: Source>(&self, source: &S, budget: &mut usize) -> Result<FirstMatch, S::Error> {
         let condition = &self.condition;
@@ -289,7 +333,7 @@ struct VisibleSearch<'a, S> {
 }
 
 impl<S: Source> VisibleSearch<'_, S> {
-    /// As [`VisibleSearch::first_after`], without the entries that have expired. Those take nothing from the budget.
+    /// As [`VisibleSearch::first_after`], without the entries that have expired. Those below a floor take nothing from the budget.
     fn first_in_state(
         &self,
         names: &QueryItem,
@@ -298,15 +342,17 @@ impl<S: Source> VisibleSearch<'_, S> {
     ) -> Result<FirstMatch, S::Error> {
         let state = StateFilter::load(self.source, core::slice::from_ref(names))?;
         let after = after.max(state.item_start(names));
+        let by_stream =
+            state.has_undecided_category(core::slice::from_ref(names), after).then_some((&state, names));
         if self.source.history().removals.floors.highest_type_floor() <= after {
-            return self.first_after(after, budget);
+            return VisibleSearch { state: by_stream, ..*self }.first_after(after, budget);
         }
         if names.types.is_empty() {
             return VisibleSearch { state: Some((&state, names)), ..*self }.first_after(after, budget);
         }
         for (name, term) in names.types.iter().zip(&self.item.types) {
             let item = &QueryItem { types: Vec::from([*term]), tags: self.item.tags.clone() };
-            let found = VisibleSearch { item, ..*self }
+            let found = VisibleSearch { item, state: by_stream, ..*self }
                 .first_after(after.max(state.type_floor(names, name)), budget)?;
             if found != FirstMatch::Clear {
                 return Ok(found);
@@ -357,7 +403,7 @@ impl<S: Source> VisibleSearch<'_, S> {
             }
         }
         match self.source.view(index, entry) {
-            Some(visible) if self.still_matches(index, &visible) => Ok(Candidate::Visible),
+            Some(visible) if self.still_matches(index, &visible)? => Ok(Candidate::Visible),
             _ => Ok(Candidate::HiddenThrough(index)),
         }
     }
@@ -395,11 +441,12 @@ impl<S: Source> VisibleSearch<'_, S> {
     }
 
     /// Whether a candidate matches without the tags that deletions have taken from it.
-    fn still_matches(&self, index: Index, visible: &Entry) -> bool {
+    fn still_matches(&self, index: Index, visible: &Entry) -> Result<bool, S::Error> {
         if let Some((state, names)) = self.state {
-            return state.matches_item(names, index, visible);
+            let streams = state.undecided_streams(core::slice::from_ref(names), index, visible);
+            return Ok(state.clone().with_streams(self.source, streams)?.matches_item(names, index, visible));
         }
         let has_term = |wanted: &TermHash| visible.terms(self.source.hasher()).any(|term| term == *wanted);
-        self.item.tags.iter().all(has_term)
+        Ok(self.item.tags.iter().all(has_term))
     }
 }

@@ -7,12 +7,14 @@
 //! ```
 //!
 //! The cache sees every applied entry, so a hit is the state at the last applied index. What else can change a stream is in
-//! [`History`], with which each hit is compared. So no rule, floor or deletion has to visit the cached streams.
+//! [`History`], with which each hit is compared. So no rule or floor has to visit the cached streams. A deletion removes only
+//! the streams that share an entry with its own.
 
 mod stream;
 
 pub use stream::{CachedStream, Encoder};
 
+use super::state_token::StateCheck;
 use crate::entry::{Entry, LogEntry, SystemEntryKind};
 use crate::history::History;
 use crate::retention::Footprint;
@@ -22,7 +24,7 @@ use crate::types::{Index, Time};
 use crate::value::{Append, Identity, IndexCheck};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;
@@ -39,6 +41,9 @@ const RECORD_OVERHEAD: usize = 256;
 const BYTES_PER_MISS: usize = 4_096;
 /// The most recently used records that one eviction passes over, which bounds its time.
 const MAX_SECOND_CHANCES: usize = 64;
+/// An append lists at most this many tombstones that would change its cached state. With more, any deletion while the append is
+/// in flight makes the member search the stream.
+const MAX_LISTED_TOMBSTONES: usize = 32;
 
 #[derive(Debug)]
 enum Content {
@@ -68,6 +73,10 @@ impl Record {
 pub struct StreamCache {
     /// By the term of the tag. Terms can collide, so each use compares the name. Unlike a hash table, a tree never pauses to grow.
     records: BTreeMap<TermHash, Box<Record>>,
+    /// Each term of a tombstone with a record that it would change.
+    dependents: BTreeSet<(TermHash, TermHash)>,
+    /// The last deletion that was applied.
+    last_deletion: Index,
     /// `None` while the log's terms or the meaning of its rules may still change.
     hasher: Option<TermHasher>,
     through: Index,
@@ -88,6 +97,8 @@ impl StreamCache {
     pub fn new(max_bytes: usize, encode: Encoder) -> StreamCache {
         StreamCache {
             records: BTreeMap::new(),
+            dependents: BTreeSet::new(),
+            last_deletion: Index(0),
             hasher: None,
             through: Index(0),
             generation: 0,
@@ -129,7 +140,11 @@ impl StreamCache {
         let Some(hasher) = self.hasher.filter(|_| !self.records.is_empty()) else { return };
         for (index, entry) in (first.0..).map(Index).zip(entries) {
             for tag in entry.tag_bytes() {
-                self.apply_to_record(hasher.tag(tag), tag, (index, time, entry), history);
+                self.apply_to_record(hasher, tag, (index, time, entry), history);
+            }
+            if entry.system_kind().is_some_and(SystemEntryKind::is_deletion) {
+                self.last_deletion = index;
+                entry.for_each_term(hasher, |term| self.remove_dependents(term));
             }
             // A restore erases streams of which it knows only the digest.
             if entry.system_kind() == Some(SystemEntryKind::Erase)
@@ -141,14 +156,26 @@ impl StreamCache {
         self.evict();
     }
 
+    fn remove_dependents(&mut self, tombstone: TermHash) {
+        inject!(CacheMissesDeletions, return);
+        let range = (tombstone, TermHash(0))..=(tombstone, TermHash(u64::MAX));
+        inject!(
+            DeletionEmptiesCache,
+            range = (TermHash(0), TermHash(0))..=(TermHash(u64::MAX), TermHash(u64::MAX))
+        );
+        for (_, record) in Vec::from_iter(self.dependents.range(range).copied()) {
+            self.remove(record);
+        }
+    }
+
     fn apply_to_record(
         &mut self,
-        term: TermHash,
+        hasher: TermHasher,
         tag: &[u8],
         (index, time, entry): (Index, Option<Time>, &Entry),
         history: &History,
     ) {
-        let max_stream_bytes = self.max_stream_bytes();
+        let (term, max_stream_bytes) = (hasher.tag(tag), self.max_stream_bytes());
         let Some(record) = self.records.get_mut(&term).filter(|record| record.tag.as_bytes() == tag) else {
             return;
         };
@@ -166,6 +193,12 @@ impl StreamCache {
         }
         self.bytes -= stream.bytes();
         stream.extend(&record.tag, index, &LogEntry { time, entry: entry.clone() }, history, self.encode);
+        for dependency in entry.foreign_tombstones(&record.tag, hasher) {
+            if let Err(position) = stream.dependencies.binary_search(&dependency) {
+                stream.dependencies.insert(position, dependency);
+                self.dependents.insert((dependency, term));
+            }
+        }
         self.bytes += stream.bytes();
     }
 
@@ -208,11 +241,15 @@ impl StreamCache {
         let Some(term) = self.hasher.map(|hasher| hasher.tag(tag)) else { return };
         let since = self.records.get(&term).and_then(|record| self.reserved_since(record, tag));
         let is_unchanged = since.is_some_and(|since| (since..=self.through).contains(&through));
+        // Its dependencies were not known while it was read.
+        let may_miss_deletion = stream.is_shared() && self.last_deletion > through;
         if is_unchanged
+            && !may_miss_deletion
             && stream.bytes() <= self.max_stream_bytes()
             && let Some(record) = self.records.get_mut(&term)
         {
             self.bytes += stream.bytes();
+            self.dependents.extend(stream.dependencies.iter().map(|dependency| (*dependency, term)));
             record.content = Content::Filled(stream);
             self.evict();
         }
@@ -220,6 +257,9 @@ impl StreamCache {
 
     /// Gives an append the check that a search of the tag index would, if all that it needs is the version of a cached stream.
     pub fn check_version(&mut self, append: &mut Append, history: &History) {
+        if let Some(check) = self.check_state(append, history) {
+            append.set_state_check(check);
+        }
         let needs_search = matches!(append.identity, Identity::Key { .. })
             || append.ack().is_some()
             || append.conditions().count() > 1;
@@ -234,6 +274,16 @@ impl StreamCache {
                 conflict,
             });
         }
+    }
+
+    fn check_state(&mut self, append: &Append, history: &History) -> Option<StateCheck> {
+        let condition = append.condition().filter(|condition| StateCheck::is_needed(history, condition))?;
+        let ((tag, version), through) = (append.expected_version()?, self.through);
+        let stream = self.get(tag, history).filter(|stream| stream.version() == version)?;
+        let is_short = stream.dependencies.len() <= MAX_LISTED_TOMBSTONES;
+        let tombstones =
+            if is_short { stream.dependencies.clone() } else { Vec::from([TermHash::TOMBSTONE]) };
+        Some(StateCheck { through, is_changed: stream.changed_by > condition.state_index, tombstones })
     }
 
     /// Checks the accounting of memory.
@@ -278,7 +328,13 @@ impl StreamCache {
     }
 
     fn remove(&mut self, term: TermHash) {
-        self.bytes -= self.records.remove(&term).map_or(0, |record| record.bytes());
+        let Some(record) = self.records.remove(&term) else { return };
+        self.bytes -= record.bytes();
+        if let Content::Filled(stream) = record.content {
+            for dependency in stream.dependencies {
+                self.dependents.remove(&(dependency, term));
+            }
+        }
     }
 
     fn evict(&mut self) {
@@ -299,9 +355,10 @@ impl StreamCache {
     }
 }
 
-/// Whether the default retention or a loss may have taken entries of the stream. Its load then fails.
+/// Whether the default retention or a loss may take entries of the stream. Its load then fails.
 fn is_truncated(tag: &str, history: &History, hasher: TermHasher) -> bool {
     inject!(CacheMissesTruncation, return false);
-    history.manifest.last_expired_by_default > Index(0)
-        && history.missing_match(&Footprint::of_stream(tag, hasher)) > Index(0)
+    history.removals.floors.is_truncated(tag)
+        || history.manifest.last_expired_by_default > Index(0)
+            && history.missing_match(&Footprint::of_stream(tag, hasher)) > Index(0)
 }

@@ -3,6 +3,7 @@
 use crate::entry::LogEntry;
 use crate::history::History;
 use crate::retention::Floor;
+use crate::terms::{TermHash, TermHasher};
 use crate::types::Index;
 use alloc::collections::VecDeque;
 use alloc::string::String;
@@ -10,6 +11,9 @@ use alloc::vec::Vec;
 
 /// Appends the encoding of an entry to a buffer. The encodings of several entries are sent one after the other.
 pub type Encoder = fn(Index, &LogEntry, &mut Vec<u8>);
+
+/// Approximate memory of a dependency, in its stream and in the cache's index.
+const DEPENDENCY_BYTES: usize = 48;
 
 /// All entries of a stream's state, encoded.
 #[derive(Debug, Default)]
@@ -22,16 +26,19 @@ pub struct CachedStream {
     rules: u64,
     /// The first index of each type that has a floor.
     expiring_types: Vec<(String, Index)>,
-    /// Set if an entry is in another stream too. A deletion after this index may have changed that entry.
-    shared_since: Option<Index>,
+    /// The terms of the other streams' tombstones that would change one of its entries, ascending.
+    pub(super) dependencies: Vec<TermHash>,
+    /// The last deletion that has changed one.
+    pub(super) changed_by: Index,
 }
 
 impl CachedStream {
-    /// The stream with this state, which was read under `history` with the deletions up to `through`.
+    /// The stream with this state, which was read under `history`.
     pub fn new(
+        tag: &str,
         entries: &[(Index, LogEntry)],
         history: &History,
-        through: Index,
+        hasher: TermHasher,
         encode: Encoder,
     ) -> CachedStream {
         let mut stream = CachedStream { rules: history.removals.rules_changed_at, ..CachedStream::default() };
@@ -39,8 +46,12 @@ impl CachedStream {
         stream.offsets.reserve_exact(entries.len() + 1);
         for (index, logged) in entries {
             stream.push(*index, logged, history, encode);
+            stream.changed_by = stream.changed_by.max(logged.entry.changed_by());
+            stream.dependencies.extend(logged.entry.foreign_tombstones(tag, hasher));
         }
-        stream.shared_since = stream.shared_since.and(Some(through));
+        stream.dependencies.sort_unstable();
+        stream.dependencies.dedup();
+        stream.dependencies.shrink_to_fit();
         stream
     }
 
@@ -49,22 +60,21 @@ impl CachedStream {
         self.offsets.back().map_or(Index(0), |(index, _)| *index)
     }
 
-    /// The number of its entries from this index on, and their encoding.
-    pub fn entries_from(&self, from: Index) -> (usize, &[u8]) {
-        let skipped = self.offsets.partition_point(|(index, _)| *index < from);
-        let start = self.offsets.get(skipped).map_or(self.encoded.len(), |(_, offset)| *offset);
-        (self.offsets.len() - skipped, &self.encoded[start..])
+    /// The number of its entries, and their encoding.
+    pub fn entries(&self) -> (usize, &[u8]) {
+        let start = self.offsets.front().map_or(self.encoded.len(), |(_, offset)| *offset);
+        (self.offsets.len(), &self.encoded[start..])
     }
 
     /// Whether an entry may have other tags, which not every reader of this stream may see.
     pub fn is_shared(&self) -> bool {
-        self.shared_since.is_some()
+        !self.dependencies.is_empty()
     }
 
     /// See [`History::state_token`].
-    pub fn state_token(&self, tag: &str, history: &History, through: Index) -> Option<u64> {
+    pub fn state_token(&self, tag: &str, history: &History) -> Option<u64> {
         let types = self.expiring_types.iter().map(|(name, index)| (name.as_str(), *index));
-        history.token_of_types(tag, types, self.is_shared(), through)
+        history.token_of_types(tag, types, self.is_shared())
     }
 
     /// Whether nothing has changed the stream but its own new entries. Once false, it stays false.
@@ -72,13 +82,11 @@ impl CachedStream {
         let floors = &history.removals.floors;
         let has_other_rules = self.rules != history.removals.rules_changed_at;
         inject!(CacheMissesRules, has_other_rules = false);
-        let may_be_redacted = self.shared_since.is_some_and(|since| history.deletions.last > since);
-        inject!(CacheMissesDeletions, may_be_redacted = false);
         let has_expired_entry =
             self.offsets.front().is_some_and(|(first, _)| *first <= floors.stream_floor(tag))
                 || self.expiring_types.iter().any(|(name, first)| *first <= floors.type_floor_in(tag, name));
         inject!(CacheMissesExpiry, has_expired_entry = false);
-        !has_other_rules && !may_be_redacted && !has_expired_entry
+        !has_other_rules && !has_expired_entry
     }
 
     /// Adds an entry that was just applied, and drops those that `keepLast` no longer keeps.
@@ -107,9 +115,6 @@ impl CachedStream {
         debug_assert!(index > self.version(), "the entries of a stream are in order");
         self.offsets.push_back((index, self.encoded.len()));
         encode(index, logged, &mut self.encoded);
-        if logged.entry.is_shared() {
-            self.shared_since.get_or_insert(index);
-        }
         let floors = &history.removals.floors.types;
         if !floors.is_empty()
             && let Some(name) = logged.entry.event_type().filter(|name| floors.contains_key(*name))
@@ -132,7 +137,10 @@ impl CachedStream {
     /// Its memory on the heap, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let types: usize = self.expiring_types.iter().map(|(name, _)| name.len() + 128).sum();
-        self.encoded.capacity() + self.offsets.capacity() * size_of::<(Index, usize)>() + types
+        self.encoded.capacity()
+            + self.offsets.capacity() * size_of::<(Index, usize)>()
+            + types
+            + self.dependencies.len() * DEPENDENCY_BYTES
     }
 }
 

@@ -13,6 +13,7 @@ use synod_log::history::{History, HistoryFile, Range};
 use synod_log::query::{QueryItem, TermHasher, TermQuery};
 use synod_log::queues::Postings;
 use synod_log::reads::{FirstMatch, RemoteStreams, Source, StateFilter};
+use synod_log::retention::Floors;
 use synod_log::value::{Entry, LogEntry};
 use synod_log::{Index, limits};
 use tokio::time::Instant;
@@ -55,18 +56,22 @@ impl ReadView {
         searcher.run(move |searcher| searcher.with_source(through, search)).await
     }
 
-    /// The filter of a state read at `through`, which is from [`ReadView::state_index`].
+    /// The filter of a state read at `through`, with the floors of that moment.
     pub async fn state_filter(
         &self,
+        floors: &Arc<Floors>,
         items: &[QueryItem],
         through: Index,
         deadline: Instant,
     ) -> Result<StateFilter, ReadError> {
-        if let Some(filter) = StateFilter::from_floors(&self.history.removals.floors, items) {
+        if let Some(filter) = StateFilter::from_floors(floors, items, through) {
             return Ok(filter);
         }
-        let items = items.to_vec();
-        Box::pin(self.search(through, deadline, move |source| StateFilter::load(source, &items))).await
+        let (floors, items) = (floors.clone(), items.to_vec());
+        Box::pin(
+            self.search(through, deadline, move |source| StateFilter::with_floors(source, &floors, &items)),
+        )
+        .await
     }
 
     /// The index at which this view shows a state that the log has had, not before the read point.

@@ -11,6 +11,7 @@ use synod_files::history::FileReader;
 use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::history::{History, HistoryFile, LocalCopy, Range};
+use synod_log::reads::FeedGap;
 use synod_log::value::{Entry, LogEntry};
 use tokio::time::Instant;
 
@@ -37,14 +38,8 @@ pub enum ReadError {
         first: Index,
     },
     /// A reader's copy is out of date, and what would bring it up to date is gone.
-    #[error(
-        "entries or tombstones up to index {through} were removed before this reader got them: discard what it has built, and begin \
-         again from index 1, or set `retained_only` to accept the gap"
-    )]
-    Missed {
-        /// The last index that is affected.
-        through: Index,
-    },
+    #[error("entries or tombstones up to index {} were removed before this reader got them", .0.through)]
+    Missed(FeedGap),
     /// Entries were given up, and no administrator has accepted that for all readers.
     #[error(
         "entries up to index {through} were lost with a history file: set `retained_only` to read what remains, or accept the loss \
@@ -107,6 +102,8 @@ pub struct ReadView {
     pub(super) generation: u64,
     /// Later deletions are ignored, so that none takes effect in the middle of a page.
     deletions_through: Index,
+    /// The same for erasures. It is never lower.
+    erasures_through: Index,
     /// The evicted blocks that the previous attempt has asked for.
     fetched: Option<Arc<FetchedBlocks>>,
 }
@@ -162,6 +159,7 @@ impl ReadView {
         ReadView {
             handle: handle.clone(),
             deletions_through: history.deletions.last,
+            erasures_through: history.deletions.last,
             history,
             generation,
             fetched: None,
@@ -170,12 +168,20 @@ impl ReadView {
 
     /// The view without the deletions after a read point.
     pub fn at(self, read_point: Index) -> ReadView {
-        ReadView { deletions_through: self.deletions_through.min(read_point), ..self }
+        ReadView {
+            erasures_through: self.erasures_through.min(read_point),
+            ..self.without_deletions_after(read_point)
+        }
+    }
+
+    /// The view without the plain deletions after an index. Later erasures still count.
+    pub fn without_deletions_after(self, index: Index) -> ReadView {
+        ReadView { deletions_through: self.deletions_through.min(index), ..self }
     }
 
     /// Whether no entry from this index on is hidden, changed or removed.
     pub fn is_unchanged_from(&self, index: Index) -> bool {
-        index >= self.deletions_through && index > self.history.manifest.last_changed
+        index >= self.erasures_through && index > self.history.manifest.last_changed
     }
 
     /// The part of `range` that is read from the slots.
@@ -236,7 +242,12 @@ impl ReadView {
         if is_view_outdated || may_lack_tombstones {
             return Err(ReadError::Pending);
         }
-        Ok(published.tombstones.view_at(index, entry, self.deletions_through.min(through)))
+        Ok(published.tombstones.view_with(
+            index,
+            entry,
+            self.deletions_through.min(through),
+            self.erasures_through.min(through),
+        ))
     }
 
     /// Stored entries as readers see them.
@@ -247,7 +258,7 @@ impl ReadView {
         let mut remaining = Vec::with_capacity(entries.len());
         for (index, LogEntry { time, entry }) in entries {
             remaining.extend(
-                self.visible(index, entry, self.deletions_through)?
+                self.visible(index, entry, self.erasures_through)?
                     .map(|entry| (index, LogEntry { time, entry })),
             );
         }

@@ -34,6 +34,7 @@ impl FaultScheduler {
             self.schedule_client(client);
             return Ok(());
         };
+        self.truncate_streams(at)?;
         let operation = self.new_operation(client, at);
         let full = self.conditions.get(&at).is_some_and(|condition| condition.full)
             || self.world.node(at).is_some_and(|node| node.disk_full().is_some());

@@ -65,7 +65,7 @@ impl FaultScheduler {
     }
 
     /// Sends an administrator's request to the leader, if there is one.
-    fn request(&mut self, action: impl FnOnce(u64) -> SpaceAction) -> Result<(), Violation> {
+    pub(super) fn request(&mut self, action: impl FnOnce(u64) -> SpaceAction) -> Result<(), Violation> {
         let Some(leader) = self.serving_leader().filter(|id| !self.is_paused(*id)) else { return Ok(()) };
         let request = self.new_request();
         self.apply_space_action(leader, action(request.0))
@@ -75,7 +75,7 @@ impl FaultScheduler {
         self.conditions.get(&id).is_some_and(|condition| condition.paused_until > self.world.now)
     }
 
-    fn leader_state(&self) -> Option<&SystemState> {
+    pub(super) fn leader_state(&self) -> Option<&SystemState> {
         self.world.node(self.serving_leader()?)?.system()
     }
 

@@ -2,9 +2,10 @@
 
 use super::FaultScheduler;
 use super::swarm::{InjectedFault, StreamOptions, Swarm};
-use crate::action::{Identity, Operation, StreamSettings};
+use crate::action::{Identity, Operation, SpaceAction, StreamSettings};
 use crate::random::{Random, nanos};
 use crate::streams::requests::{Events, HeldJob, QUEUES, QueueRequest};
+use crate::violation::Violation;
 use std::time::Duration;
 use synod_paxos::{Index, MemberId};
 
@@ -35,6 +36,16 @@ impl FaultScheduler {
     /// The options, if this is a run with streams and the member knows the log.
     fn stream_options(&self, at: MemberId) -> Option<StreamOptions> {
         self.world.node(at)?.system().and(self.swarm.streams)
+    }
+
+    /// These runs have no history files, so their log is trimmed only if a rule allows that for streams.
+    pub(super) fn truncate_streams(&mut self, at: MemberId) -> Result<(), Violation> {
+        let lacks_rule = self.stream_options(at).is_some()
+            && self.leader_state().is_some_and(|state| state.history().rules.is_empty());
+        if lacks_rule && self.random.chance(200) {
+            self.request(|request| SpaceAction::TruncateStreams { request })?;
+        }
+        Ok(())
     }
 
     /// One of the client's receipts. Sometimes it keeps it, and uses it again when it is no longer valid.

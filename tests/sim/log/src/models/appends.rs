@@ -155,9 +155,9 @@ impl AppendModel {
 }
 
 impl OpenCondition {
-    /// Whether the item names no stream, so that it may also see entries that have expired.
+    /// Whether the item names only types, so that it may also see entries that have expired.
     fn is_feed(&self) -> bool {
-        self.item.tags.iter().all(|tag| tag.ends_with('*'))
+        self.item.tags.is_empty()
     }
 
     fn stored_matches<'a>(&self, log: &'a RemovalModel) -> impl Iterator<Item = &'a Record> {

@@ -8,10 +8,10 @@ use crate::files::LogView;
 use crate::random::Random;
 use crate::terms::HASHER;
 use crate::violation::{Violation, ensure};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use synod_log::Index;
-use synod_log::reads::Source;
 use synod_log::reads::stream_cache::{CachedStream, StreamCache};
+use synod_log::reads::{Source, StateCheck};
 use synod_log::value::{Append, Condition, LogEntry};
 
 /// Small enough for evictions, and for streams that outgrow their share.
@@ -43,9 +43,10 @@ fn expected_state(log: &LogView<'_>, model: &RemovalModel, tag: &str) -> Option<
     Some(encoded)
 }
 
-fn version_condition(tag: &str, version: Index, state_token: u64) -> Append {
+fn version_condition(tag: &str, version: Index, state_token: u64, state_index: Index) -> Append {
     let query = query_of(vec![tag.into()], Vec::new());
-    let condition = Condition { exact: true, state_token, ..Condition::new(&query, version, HASHER) };
+    let condition =
+        Condition { exact: true, state_token, state_index, ..Condition::new(&query, version, HASHER) };
     Append::plain(Vec::new()).and_condition(condition, query)
 }
 
@@ -55,6 +56,9 @@ struct Remembered {
     encoded: Vec<u8>,
     version: Index,
     token: u64,
+    /// The last index of the log when it was read, and whether a deletion has changed one of its entries since.
+    index: Index,
+    is_changed: bool,
 }
 
 #[derive(Debug)]
@@ -82,7 +86,19 @@ impl CacheModel {
     ) -> Result<(), Violation> {
         self.transitions += 1;
         let random = &mut Random::new(self.transitions << 24 ^ step.after.last_index().0);
-        self.follow(step, random);
+        let unrelated = self.note_deletion(step, model);
+        if self.follow(step, random) {
+            let lost = unrelated.iter().find(|tag| self.cache.get(tag, step.after.history()).is_none());
+            ensure!(
+                lost.is_none(),
+                "a deletion leaves other streams in the cache",
+                "{lost:?} after {:?}",
+                step.entries
+            );
+        }
+        for (tag, stream, through) in self.slow_loads.extract_if(.., |_| random.chance(200)) {
+            self.cache.fill(&tag, stream, through);
+        }
         let sample = random.pick(model.after(Index(0)));
         let sample = sample.into_iter().flat_map(|record| record.original.tags());
         let changed = step.entries.iter().flat_map(|entry| entry.tags());
@@ -95,17 +111,33 @@ impl CacheModel {
         Ok(())
     }
 
-    fn follow(&mut self, step: &Transition<'_>, random: &mut Random) {
+    /// If the transition is a deletion, marks the remembered states that it changes, and returns the cached streams that it leaves alone.
+    fn note_deletion(&mut self, step: &Transition<'_>, model: &RemovalModel) -> Vec<String> {
+        let [tombstone] = step.entries else { return Vec::new() };
+        let is_deletion = model.record(step.after.last_index()).is_deletion();
+        let Some(deleted) = tombstone.tags().next().filter(|_| is_deletion) else { return Vec::new() };
+        let shared = model.after(Index(0)).iter().filter(|record| record.was_in_stream(deleted));
+        let related = BTreeSet::from_iter(shared.flat_map(|record| record.original.tags()));
+        for (tag, state) in &mut self.remembered {
+            state.is_changed |= related.contains(tag.as_str());
+        }
+        let mut unrelated = model.streams.names();
+        unrelated.retain(|tag| {
+            !related.contains(tag.as_str()) && self.cache.get(tag, step.before.history()).is_some()
+        });
+        unrelated
+    }
+
+    /// Returns false if the cache was reset.
+    fn follow(&mut self, step: &Transition<'_>, random: &mut Random) -> bool {
         let history = step.after.history();
         self.cache.enable_for(step.after);
         // A member that installs a snapshot does not see the entries.
-        if random.chance(3) || self.cache.through() != step.before.last_index() {
+        let is_reset = random.chance(3) || self.cache.through() != step.before.last_index();
+        if is_reset {
             self.cache.reset(step.after.last_index());
         } else {
             self.cache.apply(step.entries, None, history);
-        }
-        for (tag, stream, through) in self.slow_loads.extract_if(.., |_| random.chance(200)) {
-            self.cache.fill(&tag, stream, through);
         }
         // Each stream has one writer, which gets its entries back.
         for (index, entry) in step.appended() {
@@ -119,6 +151,7 @@ impl CacheModel {
                 }
             }
         }
+        !is_reset
     }
 
     /// If apply would accept a decision on the remembered state, a load must give that state.
@@ -130,8 +163,26 @@ impl CacheModel {
         coverage: &mut Coverage,
     ) -> Result<(), Violation> {
         let Some(state) = self.remembered.get(tag) else { return Ok(()) };
-        let append = version_condition(tag, state.version, state.token);
-        if append.conditions().any(|condition| step.after.is_remembered_state_outdated(condition)) {
+        let mut append = version_condition(tag, state.version, state.token, state.index);
+        self.cache.check_version(&mut append, step.after.history());
+        let is_current = step.after.is_remembered_state_current(&append).or_else(|| {
+            let Ok(check) = StateCheck::search(step.log, tag, state.index);
+            append.set_state_check(check);
+            step.after.is_remembered_state_current(&append)
+        });
+        if is_current != Some(true) {
+            let is_remote = model.streams.state(tag).first().is_some_and(|index| step.log.is_remote(*index));
+            let has_new_rules = !step.after.history().is_token_current(state.token);
+            let has_reason = state.is_changed
+                || is_remote
+                || has_new_rules
+                || expected_state(step.log, model, tag).is_none();
+            ensure!(
+                is_current.is_some() && has_reason,
+                "only its own data invalidates a remembered state",
+                "{tag} at {:?}",
+                state.version
+            );
             self.remembered.remove(tag);
             return Ok(());
         }
@@ -152,14 +203,14 @@ impl CacheModel {
         let (expected, version) = (expected_state(step.log, model, tag), model.streams.version(tag));
         let token = if let Some(hit) = self.cache.get(tag, history) {
             coverage.count_case(Case::StreamCacheHit);
-            let is_right = Some(hit.entries_from(Index(1)).1) == expected.as_deref();
+            let is_right = Some(hit.entries().1) == expected.as_deref();
             ensure!(
                 is_right,
                 "a cached state equals the model",
                 "{tag} has {:?}, not {hit:?}",
                 model.streams.state(tag)
             );
-            let token = hit.state_token(tag, history, through);
+            let token = hit.state_token(tag, history);
             self.check_versions(step, tag, version)?;
             token
         } else if expected.is_some() {
@@ -167,16 +218,22 @@ impl CacheModel {
             if self.cache.reserve(tag) {
                 self.slow_loads.push((
                     tag.into(),
-                    CachedStream::new(&entries, history, through, encode),
+                    CachedStream::new(tag, &entries, history, HASHER, encode),
                     through,
                 ));
             }
-            history.state_token(tag, entries.iter().map(|(index, logged)| (*index, &logged.entry)), through)
+            history.state_token(tag, entries.iter().map(|(index, logged)| (*index, &logged.entry)))
         } else {
             None
         };
         if let Some((token, encoded)) = token.zip(expected) {
-            self.remembered.entry(tag.into()).or_insert(Remembered { encoded, version, token });
+            self.remembered.entry(tag.into()).or_insert(Remembered {
+                encoded,
+                version,
+                token,
+                index: through,
+                is_changed: false,
+            });
         }
         Ok(())
     }
@@ -184,7 +241,7 @@ impl CacheModel {
     /// The cache confirms the stream's version, and no other.
     fn check_versions(&mut self, step: &Transition<'_>, tag: &str, version: Index) -> Result<(), Violation> {
         for expected in [Index(version.0 / 2), version, version.next()] {
-            let mut append = version_condition(tag, expected, 0);
+            let mut append = version_condition(tag, expected, 0, Index(0));
             self.cache.check_version(&mut append, step.after.history());
             let is_confirmed = append.check().through > Index(0) && append.check().conflict.is_none();
             ensure!(

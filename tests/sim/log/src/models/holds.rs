@@ -87,7 +87,7 @@ impl HoldModel {
         coverage: &mut Coverage,
     ) -> Result<(), Violation> {
         for (reader, position) in positions(step.before).into_iter().filter(|(_, at)| *at < change.index) {
-            // A consumer never gets what a deletion hides. It holds only the tombstone, until that is overdue.
+            // A consumer delays no purge. It holds only the tombstone, until that is overdue.
             let is_consumer = matches!(reader, Reader::Consumer(_));
             if is_consumer && !change.is_expiry {
                 continue;
@@ -104,7 +104,10 @@ impl HoldModel {
                 "{reader:?} of {owner:?} at {position:?}: {change:?}"
             );
             coverage.count_case(Case::ReaderOverrun);
-            if let Reader::Consumer(name) = &reader {
+            // A missed tombstone concerns only some queries, so the feed reports it: see the model of projections.
+            if let Reader::Consumer(name) = &reader
+                && !change.is_overdue_tombstone
+            {
                 let gets_error = position < step.after.history().manifest.last_expired_by_default
                     || step.after.consumers().check_intact(name).is_err();
                 ensure!(

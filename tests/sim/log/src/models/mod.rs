@@ -5,7 +5,7 @@
 //! | model | what it checks |
 //! |---|---|
 //! | `removal` | nothing expires early, and files drop only what no state has |
-//! | `reads` | state reads equal the model, and copies learn of every end, redaction and gap |
+//! | `reads` | state reads equal the model, and copies learn of every end, redaction and gap of their own data, and of no other |
 //! | `caches` | cached and remembered states equal the model too |
 //! | `appends` | the responses to conditions, idempotency keys and fences |
 //! | `tables` | a row has the last value that was put |

@@ -12,7 +12,7 @@ use std::time::Duration;
 use synod_log::deletion::{FollowUp, Lane};
 use synod_log::history::{AcceptedLoss, Range};
 use synod_log::query::QueryItem;
-use synod_log::retention::Lifetime;
+use synod_log::retention::{Lifetime, Rule};
 use synod_log::value::{Entry, HistoryOperation, SystemEntryKind};
 use synod_log::{Index, SystemState};
 
@@ -33,6 +33,10 @@ pub(super) struct Change {
 pub(super) struct Record {
     pub(super) index: Index,
     pub(super) original: Entry,
+    /// The last index of its append.
+    pub(super) append: Index,
+    /// Whether a purge has removed it.
+    pub(super) was_purged: bool,
     time: Duration,
     /// The streams that it is still in.
     tags: Vec<String>,
@@ -51,7 +55,7 @@ impl Record {
         self.tags.is_empty() && self.original.tags().next().is_some()
     }
 
-    fn is_deletion(&self) -> bool {
+    pub(super) fn is_deletion(&self) -> bool {
         self.original.system_kind().is_some_and(SystemEntryKind::is_deletion)
     }
 
@@ -126,6 +130,8 @@ pub(crate) struct RemovalModel {
     /// The default retention has allowed the removal of the entries up to this index. It never falls, because a trim that was
     /// proposed before a change of the settings may be chosen after it.
     default_floor: Index,
+    /// Whether entries were ever lost, or all streams truncated. Nobody knows whose entries were dropped then.
+    pub(super) has_anonymous_gaps: bool,
 }
 
 impl RemovalModel {
@@ -180,7 +186,9 @@ impl RemovalModel {
             Some(HistoryOperation::SetPolicy(policy)) => {
                 let grace_period = if self.records.is_empty() { Duration::ZERO } else { policy.grace_period };
                 self.streams.set_rules(&policy.rules, grace_period);
+                self.has_anonymous_gaps |= policy.rules.contains(&Rule::TRUNCATE_OTHERS);
             }
+            Some(HistoryOperation::Abandon(_)) => self.has_anonymous_gaps = true,
             Some(HistoryOperation::AcceptLoss(loss)) => self.accept(loss),
             _ => {}
         }
@@ -269,6 +277,8 @@ impl RemovalModel {
         self.records.push(Record {
             index,
             original,
+            append: step.after.last_index(),
+            was_purged: false,
             time: self.now,
             tags,
             deletions,
@@ -318,7 +328,11 @@ impl RemovalModel {
                 if stored.is_none() && !record.is_deleted() {
                     self.remove(index, step)?;
                 }
-                self.records[index.0 as usize - 1].stored = stored.cloned();
+                let purge = step.before.history().task.as_ref().map_or(Index(0), |task| task.purge);
+                let record = &mut self.records[index.0 as usize - 1];
+                record.was_purged =
+                    step.command.is_some() && record.deleted_by().is_some_and(|deletion| deletion <= purge);
+                record.stored = stored.cloned();
             }
             check_visibility(step, self.record(index))?;
         }
@@ -360,7 +374,7 @@ impl RemovalModel {
         if !is_lost {
             let is_kept_by_type =
                 !is_type_expired && self.streams.type_rules(record.event_type()).iter().any(Option::is_some);
-            let is_kept_by_stream = visible.iter().any(|tag| self.streams.has_rule(tag));
+            let is_kept_by_stream = visible.iter().any(|tag| !self.streams.may_be_truncated(tag));
             let is_kept = is_kept_by_type || is_kept_by_stream || is_missing && index > self.default_floor;
             ensure!(
                 !is_kept,
@@ -402,7 +416,9 @@ impl RemovalModel {
             let is_value = |later: &&Record| later.is_in_stream(tag) && !later.original.is_tombstone();
             let later = self.stored_after(record.index).filter(is_value).count() as u64;
             match self.streams.stream_rules(tag)[0] {
-                None => by_default || has_max_age && later > 0,
+                None | Some(Lifetime::Truncate) => {
+                    by_default && self.streams.may_be_truncated(tag) || has_max_age && later > 0
+                }
                 Some(Lifetime::Forever) => has_max_age && later > 0,
                 Some(Lifetime::MaxAge(_) | Lifetime::MaxIdle(_)) => true,
                 // Files cannot count the entries that may have expired by their types before the stream had this rule.

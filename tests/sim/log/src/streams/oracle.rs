@@ -144,9 +144,8 @@ impl StreamsOracle {
     }
 
     fn holds(&self, condition: &Condition) -> bool {
-        let trimmed = self.trimmed;
-        (condition.retained_only || condition.after >= trimmed)
-            && condition.after.0 <= self.log.len() as u64
+        let trimmed = if condition.retained_only { self.trimmed } else { Index(0) };
+        condition.after.0 <= self.log.len() as u64
             && self.has_valid_version(condition)
             && !self
                 .entries_after(condition.after.max(trimmed))

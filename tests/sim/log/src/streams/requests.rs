@@ -121,6 +121,7 @@ impl Events {
             retained_only: self.retained_only,
             exact: self.exact,
             state_token: 0,
+            state_index: Index(0),
         });
         let ack = self.ack.map(|job| Acknowledgement {
             queue: queue_name(job.queue),

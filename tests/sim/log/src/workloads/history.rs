@@ -3,11 +3,10 @@
 use super::client::{CATEGORIES, Client, GROUP, Request, Requests, TYPES, append_of};
 use crate::mix::Workload;
 use crate::models::tables;
-use crate::terms::HASHER;
 use std::time::Duration;
 use synod_log::history::AcceptedLoss;
-use synod_log::query::{Query, QueryItem};
-use synod_log::retention::{Footprint, Lifetime, Policy, Rule, Selector};
+use synod_log::query::QueryItem;
+use synod_log::retention::{Lifetime, Policy, Rule, Selector};
 use synod_log::value::{Entry, HistoryOperation, Identity, Operation, SystemEntryKind};
 use synod_log::{Index, limits};
 
@@ -29,10 +28,9 @@ pub(super) const HISTORY: Requests = &[
 
 pub(super) const TABLES: Requests = &[(15, put_row), (15, swap_row)];
 
-/// Whether the run needs rules, and has set none yet.
+/// Whether the run has set no rules yet.
 pub(super) fn lacks_policy(client: &Client<'_>) -> bool {
-    (client.mix.has(Workload::History) || client.mix.has(Workload::Tables))
-        && client.state.history().rules.policy == Policy::default()
+    client.state.history().rules.policy == Policy::default()
 }
 
 pub(super) fn set_policy(client: &mut Client<'_>) -> Option<Request> {
@@ -42,15 +40,21 @@ pub(super) fn set_policy(client: &mut Client<'_>) -> Option<Request> {
     }
     let types = TYPES[..2].iter().map(|name| Selector::Types(vec![(*name).into()]));
     let categories = CATEGORIES.iter().chain([&GROUP]).map(|name| Selector::Category((*name).into()));
-    let density = client.random.one_of(&[0, 400, 600, 900]);
+    let has_rules = client.mix.has(Workload::History) || client.mix.has(Workload::Tables);
+    let density = if has_rules { client.random.one_of(&[0, 400, 600, 900]) } else { 0 };
     let current = &client.state.history().rules.policy.rules;
     let is_small_change = !current.is_empty() && client.random.chance(800);
     let mut rules = Vec::new();
     for selector in types.chain(categories) {
         let age = Duration::from_secs(client.random.one_of(&[1, 1, 2, 4, 8]));
         let count = 1 + client.random.below(3);
-        let lifetimes =
-            [Lifetime::Forever, Lifetime::MaxAge(age), Lifetime::MaxIdle(age), Lifetime::KeepLast(count)];
+        let lifetimes = [
+            Lifetime::Forever,
+            Lifetime::MaxAge(age),
+            Lifetime::MaxIdle(age),
+            Lifetime::KeepLast(count),
+            Lifetime::Truncate,
+        ];
         let allowed = if matches!(selector, Selector::Types(_)) { &lifetimes[..2] } else { &lifetimes[..] };
         // Nothing expires during the grace period of its rule, so most changes leave most rules alone.
         if is_small_change && client.random.chance(800) {
@@ -64,6 +68,10 @@ pub(super) fn set_policy(client: &mut Client<'_>) -> Option<Request> {
             selector: Selector::Category(tables::CATEGORY.into()),
             lifetime: Lifetime::KeepLast(1),
         });
+    }
+    // Half of the runs never truncate all streams. In the others, the rule comes and goes.
+    if client.mix.seed.is_multiple_of(2) && client.random.chance(900) {
+        rules.push(Rule::TRUNCATE_OTHERS);
     }
     let policy = Policy { rules, grace_period: GRACE_PERIOD, purge_within: PURGE_WITHIN };
     Some(Operation::from(HistoryOperation::SetPolicy(policy)).into())
@@ -94,7 +102,11 @@ fn event(client: &mut Client<'_>, stream: &str) -> Entry {
 
 fn append(client: &mut Client<'_>) -> Option<Request> {
     let stream = client.stream();
-    Some(Operation::Append(append_of(event(client, &stream))).into())
+    let mut append = append_of(event(client, &stream));
+    while client.random.chance(100) {
+        append.entries.push(event(client, &stream));
+    }
+    Some(Operation::Append(append).into())
 }
 
 fn append_with_condition(client: &mut Client<'_>) -> Option<Request> {
@@ -110,11 +122,12 @@ fn append_with_condition(client: &mut Client<'_>) -> Option<Request> {
 
 fn with_condition(client: &mut Client<'_>, entry: Entry, stream: String) -> Request {
     let (exact, types) = (client.random.chance(500), vec![client.name(&TYPES)]);
-    let item = match client.random.below(5) {
+    let item = match client.random.below(6) {
         _ if exact => QueryItem { types: Vec::new(), tags: vec![stream] },
         0 => QueryItem { types, tags: Vec::new() },
         1 => QueryItem { types, tags: vec![format!("{}:*", client.name(&CATEGORIES))] },
         2 => QueryItem { types: Vec::new(), tags: vec![stream, client.stream()] },
+        3 => QueryItem { types: Vec::new(), tags: vec![stream, format!("{}:*", client.name(&CATEGORIES))] },
         _ => QueryItem { types, tags: vec![stream] },
     };
     let after = match client.random.below(10) {
@@ -157,11 +170,8 @@ fn recreate(client: &mut Client<'_>) -> Option<Request> {
     Some(Request::at_version(client.entry("y", std::slice::from_ref(&stream)), stream, Index(0)))
 }
 
-/// A row's key, and its next value or its deletion. A table needs its rule before its first row.
+/// A row's key, and its next value or its deletion.
 fn row_write(client: &mut Client<'_>) -> Option<(String, Entry)> {
-    if lacks_policy(client) {
-        return None;
-    }
     let key = format!("{}:{}", tables::CATEGORY, client.random.below(2 * client.mix.streams));
     let entry = match client.random.chance(100) {
         true => Entry::tombstone(&key, SystemEntryKind::Delete).ok()?,
@@ -176,12 +186,6 @@ fn put_row(client: &mut Client<'_>) -> Option<Request> {
 
 fn swap_row(client: &mut Client<'_>) -> Option<Request> {
     let (key, entry) = row_write(client)?;
-    // The table's rule may have come after the default retention removed other entries.
-    let rows = Query { items: vec![QueryItem { types: Vec::new(), tags: vec![key.clone()] }] };
-    if client.state.history().missing_match(&Footprint::of(&rows, HASHER)) > Index(0) {
-        let loss = AcceptedLoss { categories: vec![tables::CATEGORY.into()], ..AcceptedLoss::default() };
-        return Some(Operation::from(HistoryOperation::AcceptLoss(loss)).into());
-    }
     let version = tables::get(client.log?, &key).map_or(Index(0), |(version, _)| version);
     Some(Request::at_version(entry, key, version))
 }

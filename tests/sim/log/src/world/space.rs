@@ -7,6 +7,8 @@ use crate::action::SpaceAction;
 use crate::coverage::Rule;
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
+use synod_log::retention::Policy;
+use synod_log::value::HistoryOperation;
 use synod_log::value::{ConsumerOperation, Operation};
 use synod_paxos::space::{SpaceLevel, Volume};
 use synod_paxos::{Index, Input, MemberId, RequestId, Slot};
@@ -113,6 +115,14 @@ impl World {
             SpaceAction::RemoveConsumer { request, name } => {
                 self.clients.iter_mut().for_each(|client| client.consumer = None);
                 (request, Operation::Consumer(ConsumerOperation::Remove { name }))
+            }
+            SpaceAction::TruncateStreams { request } => {
+                let policy = Policy {
+                    rules: vec![synod_log::retention::Rule::TRUNCATE_OTHERS],
+                    grace_period: Default::default(),
+                    ..Policy::default()
+                };
+                (request, HistoryOperation::SetPolicy(policy).into())
             }
             SpaceAction::RetainOne { request } => {
                 let Some(mut settings) = settings else { return Ok(false) };

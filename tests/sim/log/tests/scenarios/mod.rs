@@ -1,6 +1,7 @@
 //! Exact sequences that random runs reach too rarely, or whose results the models only bound.
 
 mod jobs;
+mod readers;
 mod removal;
 
 use std::time::Duration;
@@ -210,8 +211,12 @@ fn event(event_type: &str, tag: &str) -> Entry {
     Entry::default().with_tags(event_type, &[tag.into()]).unwrap()
 }
 
+/// Keeps one category, and truncates all others.
 fn keep_forever(category: &str) -> Operation {
-    let rules = vec![Rule { selector: Selector::Category(category.into()), lifetime: Lifetime::Forever }];
+    let rules = vec![
+        Rule { selector: Selector::Category(category.into()), lifetime: Lifetime::Forever },
+        Rule::TRUNCATE_OTHERS,
+    ];
     HistoryOperation::SetPolicy(Policy { rules, grace_period: Duration::ZERO, ..Policy::default() }).into()
 }
 
@@ -250,6 +255,7 @@ fn first_of_stream(log: &Log, retained_only: bool) -> Append {
 fn a_condition_is_searched_when_a_new_rule_covers_it() {
     let mut log = Log::new();
     log.apply(keep_forever("unused")).unwrap();
+    log.append(event("x", "a:2"));
     log.outgrow_retention();
     log.append(event("x", "a:1"));
     let mut append = first_of_stream(&log, false);
@@ -396,7 +402,7 @@ fn a_sealed_entry_expires_in_an_idle_log() {
     log.outgrow_retention();
     assert_eq!(log.stored_through(1), [1]);
     assert!(log.state.longest_pause().is_some(), "the leader must advance log time");
-    log.choose(&Value::Batch { ballot: BALLOT, advance: age, time: None, commands: Vec::new() });
+    log.choose(&Value::Batch { ballot: BALLOT, advance: age + age / 8, time: None, commands: Vec::new() });
     (0..9).for_each(|_| log.step_worker());
     assert!(log.stored_through(1).is_empty());
 }

@@ -2,20 +2,20 @@
 
 use super::*;
 use synod_log::query::{TermHash, TermQuery};
-use synod_log::reads::{ReaderCopy, Reset, ResumeToken, StateFilter};
+use synod_log::reads::{Feed, Reset, ResumeToken, Snapshot, StateFilter};
 use synod_log::retention::Footprint;
 
-const HOUR: Duration = Duration::from_hours(1);
+pub(super) const HOUR: Duration = Duration::from_hours(1);
 
-fn category(name: &str, lifetime: Lifetime) -> Rule {
+pub(super) fn category(name: &str, lifetime: Lifetime) -> Rule {
     Rule { selector: Selector::Category(name.into()), lifetime }
 }
 
-fn jobs_expire() -> Rule {
+pub(super) fn jobs_expire() -> Rule {
     Rule { selector: Selector::Types(vec!["job".into()]), lifetime: Lifetime::MaxAge(HOUR) }
 }
 
-fn query(types: &[&str], tag: &str) -> Query {
+pub(super) fn query(types: &[&str], tag: &str) -> Query {
     Query {
         items: vec![QueryItem {
             types: types.iter().map(|name| (*name).into()).collect(),
@@ -24,18 +24,18 @@ fn query(types: &[&str], tag: &str) -> Query {
     }
 }
 
-fn shared_job() -> Entry {
+pub(super) fn shared_job() -> Entry {
     Entry::default().with_tags("job", &["b:1".into(), "user:1".into()]).unwrap()
 }
 
 impl Log {
-    fn with_rules(rules: &[Rule]) -> Log {
+    pub(super) fn with_rules(rules: &[Rule]) -> Log {
         let mut log = Log::new();
         log.set_rules(rules);
         log
     }
 
-    fn set_rules(&mut self, rules: &[Rule]) {
+    pub(super) fn set_rules(&mut self, rules: &[Rule]) {
         let policy = Policy { rules: rules.into(), grace_period: Duration::ZERO, ..Policy::default() };
         self.apply(HistoryOperation::SetPolicy(policy).into()).unwrap();
     }
@@ -45,29 +45,39 @@ impl Log {
         self.choose(&Value::Batch { ballot: BALLOT, advance, time: None, commands: Vec::new() });
     }
 
-    fn age(&mut self, advance: Duration) {
+    pub(super) fn age(&mut self, advance: Duration) {
         self.skip(advance);
         self.follow_up();
     }
 
-    fn load(&self, tag: &str) -> Vec<u64> {
+    pub(super) fn load(&self, tag: &str) -> Vec<u64> {
         let (view, items) = (self.view(), query(&[], tag).items);
         let Ok(filter) = StateFilter::load(&view, &items);
         let is_visible = |index| view.stored(index).is_some_and(|entry| filter.matches(&items, index, entry));
         (1..=self.state.last_index().0).filter(|index| is_visible(Index(*index))).collect()
     }
 
-    fn check_copy(&self, query: &Query, cursor: u64, copy: ReaderCopy) -> Option<Reset> {
+    pub(super) fn check_snapshot(&self, query: &Query, index: u64) -> Option<Reset> {
         let Ok(filter) = StateFilter::load(&self.view(), &query.items);
-        let Ok(reset) = filter.check_copy(&self.view(), query, Index(cursor), copy);
+        let Ok(reset) = filter.check_snapshot(&self.view(), query, Snapshot::at(Index(index)));
         reset
     }
 
-    fn check_snapshot(&self, query: &Query, index: u64) -> Option<Reset> {
-        self.check_copy(query, index, ReaderCopy::Snapshot(Index(index)))
+    /// A projection whose copy was current at this index.
+    pub(super) fn feed(&self, seen: u64) -> Feed {
+        Feed {
+            token: ResumeToken::of_feed(self.state.history(), Index(seen)),
+            has_notices: true,
+            is_consumer: false,
+        }
     }
 
-    fn conditional(&self, query: Query, after: u64) -> Append {
+    pub(super) fn gap(&self, feed: Feed, tag: &str, cursor: u64) -> Option<u64> {
+        let Ok(gap) = feed.find_gap(&self.view(), &query(&[], tag), Index(cursor));
+        gap.map(|gap| gap.through.0)
+    }
+
+    pub(super) fn conditional(&self, query: Query, after: u64) -> Append {
         let condition = Condition::new(&query, Index(after), self.state.hasher());
         Append::plain(vec!["next".into()]).with_condition(Some(condition)).with_names(query)
     }
@@ -128,12 +138,7 @@ fn a_writer_and_a_feed_that_have_missed_a_purged_deletion_fail() {
     let mut stale = log.conditional(query(&["x"], "a:1"), 1);
     assert!(log.state.refresh_check(&mut stale));
     assert_eq!(log.apply(Operation::Append(stale)), Err(ApplyError::Compacted { first: Index(3) }));
-    let history = log.state.history();
-    let gap = |tag| {
-        let names = Footprint::of(&query(&[], tag), log.state.hasher());
-        ResumeToken::of_feed(history, Index(1)).feed_gap(history, &names, Index(1), true)
-    };
-    assert_eq!((gap("a:*"), gap("b:*")), (Some(Index(2)), None));
+    assert_eq!((log.gap(log.feed(1), "a:*", 1), log.gap(log.feed(1), "b:*", 1)), (Some(2), None));
 }
 
 #[test]
@@ -141,15 +146,13 @@ fn a_feed_that_catches_up_learns_of_an_end_that_is_dropped_ahead_of_it() {
     let mut log = Log::with_rules(&[category("a", Lifetime::MaxAge(HOUR))]);
     log.append(event("x", "a:1"));
     log.age(HOUR);
-    let token = ResumeToken::of_feed(log.state.history(), Index(2));
+    let feed = log.feed(2);
     for _ in 0..2 {
         log.seal();
         log.age(48 * HOUR);
     }
     assert!(log.stored_through(2).is_empty(), "markers expire too");
-    let (history, names) = (log.state.history(), Footprint::of(&query(&[], "a:*"), log.state.hasher()));
-    assert_eq!(token.feed_gap(history, &names, Index(1), true), Some(Index(2)));
-    assert_eq!(ResumeToken::of_feed(history, Index(2)).feed_gap(history, &names, Index(1), true), None);
+    assert_eq!((log.gap(feed, "a:*", 1), log.gap(log.feed(2), "a:*", 1)), (Some(2), None));
 }
 
 #[test]
@@ -209,7 +212,9 @@ fn a_consumer_holds_only_the_tombstone_and_only_until_the_deadline() {
     assert_eq!((log.stored_through(2), log.state.consumers().check_intact("slow")), (vec![2], Ok(())));
     log.age(Policy::default().purge_within);
     log.seal();
-    assert!(log.stored_through(2).is_empty() && log.state.consumers().check_intact("slow").is_err());
+    assert!(log.stored_through(2).is_empty() && log.state.consumers().check_intact("slow").is_ok());
+    let consumer = Feed { is_consumer: true, ..log.feed(2) };
+    assert_eq!((log.gap(consumer, "a:*", 1), log.gap(consumer, "b:*", 1)), (Some(2), None));
 }
 
 #[test]
@@ -280,27 +285,6 @@ fn a_large_file_is_rewritten_only_for_a_share_of_it_or_at_its_deadline() {
 
 fn only_jobs() -> Query {
     Query { items: vec![QueryItem { types: vec!["job".into()], tags: Vec::new() }] }
-}
-
-#[test]
-fn the_expiry_of_a_type_resets_only_the_loads_that_it_would_tear() {
-    let mut log =
-        Log::with_rules(&[jobs_expire(), category("a", Lifetime::Forever), category("b", Lifetime::Forever)]);
-    for (event_type, tag) in [("x", "b:1"), ("job", "a:1"), ("job", "a:1"), ("x", "a:1"), ("x", "b:1")] {
-        log.append(event(event_type, tag));
-    }
-    let loads = [("a:1", Some(Reset::Expired)), ("b:1", None)].map(|(tag, expected)| {
-        let query = query(&[], tag);
-        let Ok(filter) = StateFilter::load(&log.view(), &query.items);
-        (filter.resume_token(&query, Index(2), Index(5)), query, expected)
-    });
-    log.age(HOUR);
-    for _ in 0..2 {
-        for (token, query, expected) in &loads {
-            assert_eq!(log.check_copy(query, 2, ReaderCopy::Pages(*token)), *expected);
-        }
-        log.seal();
-    }
 }
 
 #[test]
@@ -385,7 +369,7 @@ fn an_expired_entry_is_neither_cached_nor_remembered() {
         log.age(HOUR / 2);
         log.append(entries[1].clone());
         let (history, indexes) = (log.state.history(), [Index(1), Index(2)].into_iter());
-        let token = history.state_token(tag, indexes.clone().zip(&entries), Index(2));
+        let token = history.state_token(tag, indexes.clone().zip(&entries));
         assert_eq!(token.is_none(), expires, "{event_type} in {tag}");
 
         let mut cache = StreamCache::new(1 << 20, |_, _, _| ());
@@ -395,7 +379,7 @@ fn an_expired_entry_is_neither_cached_nor_remembered() {
         let loaded = Vec::from_iter(
             indexes.zip(entries.map(|entry| synod_log::value::LogEntry { time: None, entry })),
         );
-        cache.fill(tag, CachedStream::new(&loaded, history, Index(2), |_, _, _| ()), Index(2));
+        cache.fill(tag, CachedStream::new(tag, &loaded, history, log.state.hasher(), |_, _, _| ()), Index(2));
         assert!(cache.get(tag, history).is_some());
         log.age(HOUR * 3 / 4);
         assert_eq!(log.load(tag) == [2], expires, "{event_type} in {tag}");

@@ -7,6 +7,8 @@
 //!
 //! The filter also records why entries stay, in the file's [`Expiry`], from which the next rewrite is scheduled.
 
+mod gaps;
+
 use super::garbage;
 use super::garbage::{GarbageEstimate, SizeHistogram};
 use super::manifest::{Content, Expiry, HistoryFile, Layout, Manifest, Range};
@@ -17,7 +19,7 @@ use crate::arithmetic::log_time_after;
 use crate::deletion::Tombstones;
 use crate::entry::{Entry, LogEntry, SystemEntryKind};
 use crate::retention::{Decision, Gap, Liveness};
-use crate::terms::{TermHasher, category_of};
+use crate::terms::TermHasher;
 use crate::timers::due;
 use crate::types::retention::Lifetime;
 use crate::types::{Index, Time};
@@ -69,6 +71,7 @@ impl<'a> Filter<'a> {
     ) -> Result<Filter<'a>, S::Error> {
         let Liveness { rules, now, .. } = &task.liveness;
         let streams = Streams::load(storage, manifest, task)?;
+        let known_through = manifest.boundary_through(task.hidden.settled);
         // A purge may take the tag that kept an entry forever. Its other stream may have ended long ago, so the file must be examined
         // again even if no further entry is sealed.
         let may_miss_ends = streams.has_skipped_input && task.purge > task.range.after;
@@ -77,7 +80,7 @@ impl<'a> Filter<'a> {
             tombstones,
             hasher,
             streams,
-            sealed_through: if may_miss_ends { task.range.after } else { manifest.sealed_through },
+            sealed_through: if may_miss_ends { task.range.after.min(known_through) } else { known_through },
             outcome: Outcome::default(),
             expiry: Expiry { rules_version: Some(rules.version), examined_at: *now, ..Expiry::default() },
             last_expiry: Duration::ZERO,
@@ -129,7 +132,7 @@ impl<'a> Filter<'a> {
             return true;
         }
         let Some(mut visible) = self.tombstones.view_at(index, entry.clone(), self.task.purge) else {
-            self.note_gap(entry, Gap::changed(index));
+            self.note_purged(index, entry, None);
             return false;
         };
         if visible.system_kind() == Some(SystemEntryKind::Redacted) {
@@ -138,7 +141,7 @@ impl<'a> Filter<'a> {
         }
         if visible.fields() != entry.fields() {
             self.outcome.last_changed = index;
-            self.note_gap(entry, Gap::changed(index));
+            self.note_purged(index, entry, Some(&visible));
         }
         *entry = visible;
         true
@@ -162,8 +165,6 @@ impl<'a> Filter<'a> {
             self.note_kept(index, Decision::KeptUntil { expiry, age: Duration::ZERO });
             self.note_held(index, Hold::Reader);
             return true;
-        } else {
-            self.outcome.removed.last_overdue = index;
         }
         inject!(DroppedTombstoneUnreported, return false);
         self.note_gap(tombstone, Gap { tombstone: index, ..Gap::default() });
@@ -212,7 +213,17 @@ impl<'a> Filter<'a> {
             }
             Some(SystemEntryKind::Redaction) => {
                 let lifetime = liveness.rules.policy.purge_within.max(self.task.deduplication_window);
-                liveness.keep_for(index, lifetime).unwrap_or(Decision::ExpiredWithStream)
+                if let Some(kept) = liveness.keep_for(index, lifetime) {
+                    return kept;
+                }
+                // The stored entries show their redaction only after the purge. Until then, the marker is the evidence.
+                if entry.redacted_by() > self.task.purge.max(self.task.hidden.swept_through) {
+                    return Decision::KeptUntil {
+                        expiry: log_time_after(liveness.now, lifetime / 8),
+                        age: Duration::ZERO,
+                    };
+                }
+                Decision::ExpiredWithStream
             }
             _ => liveness.decide(floors, index, entry, &|tag| self.streams.tail(floors, tag, index)),
         }
@@ -245,46 +256,6 @@ impl<'a> Filter<'a> {
             let wait = (2 * max_idle.unwrap_or_default()).max(4 * age).max(MIN_TIMER_RECHECK);
             self.max_wait = self.max_wait.min(wait);
         }
-    }
-
-    /// Records which readers miss an expired entry.
-    fn note_expired(&mut self, index: Index, entry: &Entry, decision: Decision) {
-        if let Some(tag) = entry.redacted_stream() {
-            return self.note_stream_gap(tag, Gap { redaction_marker: index, ..Gap::default() });
-        }
-        if entry.is_tombstone() {
-            inject!(DroppedMarkerUnreported, return);
-            return self.note_gap(entry, Gap { expiry_marker: index, ..Gap::default() });
-        }
-        let gap = |is_missed: bool| {
-            inject!(ExpiryUnreported, is_missed = false);
-            Gap { expired: if is_missed { index } else { Index(0) }, ..Gap::changed(index) }
-        };
-        self.note_type_gap(entry, gap(decision != Decision::Superseded));
-        let (liveness, floors) = (&self.task.liveness, &self.task.hidden.floors);
-        for tag in entry.tags() {
-            let in_stream =
-                liveness.decide_in_stream(floors, index, entry, tag, self.streams.tail(floors, tag, index));
-            let hole = if in_stream == Decision::ExpiredByType { index } else { Index(0) };
-            self.note_stream_gap(tag, Gap { hole, ..gap(in_stream == Decision::ExpiredWithStream) });
-        }
-    }
-
-    fn note_gap(&mut self, entry: &Entry, gap: Gap) {
-        self.note_type_gap(entry, gap);
-        entry.tags().for_each(|tag| self.note_stream_gap(tag, gap));
-    }
-
-    fn note_type_gap(&mut self, entry: &Entry, gap: Gap) {
-        let Some(name) = entry.event_type() else { return };
-        let has_rule = self.task.hidden.floors.types.contains_key(name);
-        self.outcome.removed.gaps.add(self.hasher.event_type(name), has_rule, gap);
-    }
-
-    fn note_stream_gap(&mut self, tag: &str, gap: Gap) {
-        let has_rule = self.task.hidden.floors.of_stream(tag).is_some();
-        let category = self.hasher.category(category_of(tag).unwrap_or_default());
-        self.outcome.removed.gaps.add_category(category, has_rule, gap);
     }
 
     /// What still needs an expired entry, if anything does.
@@ -392,8 +363,11 @@ impl<'a> Filter<'a> {
         match decision {
             Decision::KeptByDefault => Range::extend(&mut self.expiry.kept_by_default, index),
             Decision::KeptByStream => self.expiry.streams_through = Some(self.sealed_through),
+            Decision::KeptWithoutRule => _ = self.expiry.first_without_rule.get_or_insert(index),
             Decision::KeptAsHead => {
-                self.note_kept(index, Decision::KeptByDefault);
+                if index > self.task.liveness.default_cutoff {
+                    self.note_kept(index, Decision::KeptByDefault);
+                }
                 self.note_kept(index, Decision::KeptByStream);
             }
             Decision::KeptUntil { expiry, age } => {

@@ -1,8 +1,8 @@
-//! Finds the last entries of a table's streams.
+//! Finds the last entries of streams: the rows of a table, and the versions in a list.
 
-use crate::service::read::loads::{self, CacheReader, Lookup};
-use crate::service::read::pages::{self, PAGE};
-use crate::service::read::selection::{Mode, Selection};
+use super::loads::{self, CacheReader, Lookup};
+use super::pages::{self, PAGE};
+use super::selection::{Mode, Selection};
 use prost::Message;
 use synod_files::index::Direction;
 use synod_log::Index;
@@ -21,12 +21,12 @@ const PAGE_BYTES: usize = 1 << 20;
 /// Approximate memory of a row beside its key and value, in bytes.
 const ROW_OVERHEAD: usize = 96;
 
-pub(super) fn row_bytes(row: &Row) -> usize {
+pub(crate) fn row_bytes(row: &Row) -> usize {
     row.key.len() + row.value.len() + ROW_OVERHEAD
 }
 
 /// How many of these rows one message takes. An entry with many tags is many rows.
-pub(super) fn page_length(rows: &[Row]) -> usize {
+pub(crate) fn page_length(rows: &[Row]) -> usize {
     let mut bytes = 0;
     let is_last = |row| {
         bytes += row_bytes(row);
@@ -36,7 +36,7 @@ pub(super) fn page_length(rows: &[Row]) -> usize {
 }
 
 /// The selection of the entries with this tag, which may be a wildcard.
-pub(super) fn selection(tag: String, mode: Mode) -> Result<Selection> {
+pub(crate) fn selection(tag: String, mode: Mode) -> Result<Selection> {
     let query = Query::new(vec![QueryItem { types: Vec::new(), tags: vec![tag] }]);
     Ok(Selection::new(None, query.map_err(failure::invalid)?, mode))
 }
@@ -62,10 +62,12 @@ fn row(tag: &str, last: Option<&(Index, LogEntry)>) -> Row {
 }
 
 /// Reads rows at one read point, or later.
-pub(super) struct RowReader<'a> {
-    pub(super) handle: &'a Handle,
-    pub(super) read_point: Index,
-    pub(super) deadline: Instant,
+pub(crate) struct RowReader<'a> {
+    pub(crate) handle: &'a Handle,
+    pub(crate) read_point: Index,
+    /// Whether it must be no later. The caller then checks that the log still has that state.
+    pub(crate) is_exact: bool,
+    pub(crate) deadline: Instant,
 }
 
 /// The result of a search for several rows.
@@ -78,7 +80,7 @@ enum Batch {
 
 impl RowReader<'_> {
     /// As [`RowReader::read`], through the stream cache. A listing would only fill that with rows that nobody asks for again.
-    pub(super) async fn get(mut self, tags: &[String]) -> Result<GetRowsResponse> {
+    pub(crate) async fn get(mut self, tags: &[String]) -> Result<GetRowsResponse> {
         let mut pages = Vec::new();
         self.read_point = {
             let mut cache = CacheReader::new(self.handle);
@@ -111,7 +113,7 @@ impl RowReader<'_> {
     }
 
     /// The rows of the first of these streams, at least one, from one view.
-    pub(super) async fn read(&self, tags: &[String]) -> Result<GetRowsResponse> {
+    pub(crate) async fn read(&self, tags: &[String]) -> Result<GetRowsResponse> {
         self.read_log(tags, false).await
     }
 
@@ -126,9 +128,16 @@ impl RowReader<'_> {
         Ok(GetRowsResponse { rows: Vec::new(), through: self.read_point.0 })
     }
 
-    async fn search(&self, view: ReadView, tags: &[String], fills_cache: bool) -> Result<Batch, ReadError> {
+    fn at_read_point(&self, view: ReadView) -> Result<(ReadView, Index), ReadError> {
+        if self.is_exact {
+            return Ok((view.without_deletions_after(self.read_point), self.read_point));
+        }
         let through = view.state_index(self.read_point)?;
-        let view = view.at(through);
+        Ok((view.at(through), through))
+    }
+
+    async fn search(&self, view: ReadView, tags: &[String], fills_cache: bool) -> Result<Batch, ReadError> {
+        let (view, through) = self.at_read_point(view)?;
         let queries = tags.iter().map(|tag| TermQuery::of(self.handle.hasher().tag(tag))).collect();
         let last = Searcher::last_matches(&view, queries, through, self.deadline).await?;
         let mut indexes = Vec::from_iter(last.iter().copied().filter(|index| *index > Index(0)));
@@ -161,8 +170,8 @@ impl RowReader<'_> {
     async fn scan(&self, tag: &str) -> Result<GetRowsResponse> {
         let selection = &selection(tag.to_owned(), Mode::RetainedOnly)?;
         let scan = |view: ReadView| async move {
-            let through = view.state_index(self.read_point)?;
-            let (view, mut range) = (view.at(through), Range { after: Index(0), through });
+            let (view, through) = self.at_read_point(view)?;
+            let mut range = Range { after: Index(0), through };
             while Instant::now() < self.deadline {
                 let scan = Scan { range, direction: Direction::Backward, bounds: PAGE };
                 let (page, _) = selection.page(&view, scan, None, self.deadline).await?;
