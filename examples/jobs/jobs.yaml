@@ -10,6 +10,9 @@ spec:
     size: 1Gi
   retention:
     maxEntries: 1000000
+    rules:
+      # Without this, the stream of each job would be kept forever.
+      - { category: job, truncate: true }
   access:
     grants:
       - name: jobs

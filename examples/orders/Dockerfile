@@ -3,6 +3,6 @@ FROM python:3.13-slim
 COPY requirements.txt synod_client-*.whl /tmp/
 RUN pip install --no-cache-dir --requirement /tmp/requirements.txt /tmp/synod_client-*.whl
 WORKDIR /app
-COPY orders.py page.html ./
+COPY orders.py read_model.py page.html ./
 USER 65532:65532
 ENTRYPOINT ["python", "-m", "uvicorn", "orders:app", "--host=0.0.0.0", "--timeout-graceful-shutdown=5"]

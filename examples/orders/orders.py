@@ -3,13 +3,13 @@
 import asyncio
 import json
 import os
-import sqlite3
 from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
 from typing import Annotated
 
 import httpx
+import read_model
 from fastapi import FastAPI, Header, HTTPException
 from fastapi.responses import FileResponse, JSONResponse, StreamingResponse
 from pydantic import Field
@@ -24,13 +24,6 @@ Id = Annotated[str, Field(pattern=r"^[a-z0-9-]{1,64}$")]
 
 log = AsyncClient()
 http = httpx.AsyncClient(timeout=10)
-db = sqlite3.connect(os.environ.get("DATABASE", "orders.db"))
-db.row_factory = sqlite3.Row
-db.executescript("""
-    PRAGMA secure_delete = ON;
-    CREATE TABLE IF NOT EXISTS orders (stream, id, item, state, PRIMARY KEY (stream, id));
-    CREATE TABLE IF NOT EXISTS position (id PRIMARY KEY, log_id, last);
-""")
 
 
 def evolve(orders, event):
@@ -62,23 +55,6 @@ async def send_webhook(job):
     (await http.post(WEBHOOK_URL, json=body, headers={"Idempotency-Key": key})).raise_for_status()
 
 
-def update_read_model(events, position):
-    with db:  # One transaction, so each event counts once.
-        for event in events:
-            if event.tombstone:
-                db.execute("DELETE FROM orders WHERE stream = ?", event.tags)
-            else:
-                row = {**json.loads(event.payload), "stream": event.tag_of("customer"), "state": event.type}
-                db.execute("REPLACE INTO orders VALUES (:stream, :id, :item, :state)", row)
-        db.execute("REPLACE INTO position VALUES (1, ?, ?)", position)
-
-
-def clear_read_model():
-    with db:  # It has missed an erasure, and is rebuilt.
-        db.execute("DELETE FROM orders")
-        db.execute("DELETE FROM position")
-
-
 @asynccontextmanager
 async def lifespan(app):
     async with log, http:
@@ -86,13 +62,11 @@ async def lifespan(app):
         events = Query(types=EVENTS, categories=["customer"])
         await timeouts.create(Query(types=["payment-due"]))
         await webhooks.create(events, order_by="customer:", max_attempts=20, on_dead_letter="block")
-        position = db.execute("SELECT log_id, last FROM position").fetchone()
+        await read_model.create()
         loops = [
             timeouts.work(cancel_if_unpaid, concurrency=4),
             webhooks.work(send_webhook, concurrency=16),
-            log.project(
-                events, update_read_model, position=position, reset=clear_read_model, consumer="orders/read-model"
-            ),
+            log.project(events, read_model, consumer="orders/read-model"),
         ]
         app.state.tasks = [asyncio.create_task(loop) for loop in loops]
         yield
@@ -110,8 +84,8 @@ async def unavailable(_, error):
 
 
 @app.put("/customers/{customer}/orders/{id}", status_code=204)
-async def place(customer: Id, id: Id, item: Annotated[str, Field(max_length=200)]):
-    order = {"id": id, "item": item}
+async def place(customer: Id, id: Id, item: Annotated[str, Field(pattern=r"^[^\x00]{0,200}$")]):
+    order = {"id": id, "item": item}  # PostgreSQL cannot store a NUL character.
 
     def decide(orders):
         if id not in orders:
@@ -142,8 +116,7 @@ async def erase(customer: Id):
 
 @app.get("/customers/{customer}/orders")
 async def list_orders(customer: Id):
-    rows = db.execute("SELECT id, item, state FROM orders WHERE stream = ? ORDER BY id", [f"customer:{customer}"])
-    return [dict(row) for row in rows]
+    return await read_model.orders_of(customer)
 
 
 @app.get("/customers/{customer}/events")

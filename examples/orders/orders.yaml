@@ -13,7 +13,7 @@ spec:
       - name: orders
         serviceAccounts:
           - name: orders-app
-        allow: [read, append, consume, delete]
+        allow: [read, append, consume, delete, lock]
 ---
 apiVersion: v1
 kind: ServiceAccount
