@@ -1,5 +1,6 @@
 //! The SDKs and the recipes, against members of this build.
 
+mod applications;
 mod contract;
 mod judges;
 mod languages;
