@@ -21,11 +21,16 @@ def age_until(cluster, holds):
 
 def wait_for_purge(cluster, days=7):
     """Lets the log purge all deletions so far, at their deadline."""
+
+    def is_purged():
+        purge = log._connection.retry(log._connection.status, None)[0].history.purge
+        return purge.purged_through >= purge.deleted_through
+
     cluster.advance_time(days * DAY)
     with cluster.client() as log:
+        # The status is the member's own. After a linearizable read, it has all deletions.
         log.tail()
-        connection = log._connection
-        age_until(cluster, lambda: connection.retry(connection.status, None)[0].history.purge.complete)
+        age_until(cluster, is_purged)
 
 
 def free_port():
