@@ -17,8 +17,8 @@ const (
 	requestJobs = 1_000
 	// claimRound is how long one request waits for a job; well below the timeout of an attempt.
 	claimRound = 5 * time.Second
-	// errorBytes is how much of an error the member keeps.
-	errorBytes = 256
+	// errorEndBytes is how much is sent of each end of a long error. The member chooses the lines to keep.
+	errorEndBytes = 4096
 )
 
 // Queue is a work queue. Each entry that matches its query is a job, which is delivered at least once. The log is not
@@ -208,9 +208,12 @@ func (q *Queue) settle(ctx context.Context, request *synodpb.SettleRequest, misu
 	return response.GetLost(), err
 }
 
-// errorText is the part of a cause that the member keeps, as valid UTF-8.
+// errorText is the part of a cause that is sent, as valid UTF-8.
 func errorText(cause string) string {
-	return strings.ToValidUTF8(cause[:min(len(cause), errorBytes)], "")
+	if len(cause) > 2*errorEndBytes {
+		cause = cause[:errorEndBytes] + cause[len(cause)-errorEndBytes:]
+	}
+	return strings.ToValidUTF8(cause, "")
 }
 
 // Ack finishes up to 1,000 jobs. Like the other methods that settle jobs, it returns the receipts that had no effect:
@@ -221,7 +224,7 @@ func (q *Queue) Ack(ctx context.Context, jobs ...Job) (lost []string, err error)
 }
 
 // Fail fails the attempts. The jobs are available again after the queue's backoff. A job that has used its attempts becomes
-// a dead letter, with the first 256 bytes of cause.
+// a dead letter, with up to 256 bytes of cause.
 func (q *Queue) Fail(ctx context.Context, cause string, jobs ...Job) (lost []string, err error) {
 	action := &synodpb.SettleRequest_Fail_{Fail: &synodpb.SettleRequest_Fail{Error: errorText(cause)}}
 	return q.settle(ctx, &synodpb.SettleRequest{Action: action}, nil, jobs)
@@ -249,7 +252,7 @@ func (q *Queue) Snooze(ctx context.Context, delay time.Duration, jobs ...Job) (l
 	return q.settle(ctx, releaseAfter(delay), validDuration("delay", delay), jobs)
 }
 
-// DeadLetter turns jobs into dead letters, with the first 256 bytes of cause.
+// DeadLetter turns jobs into dead letters, with up to 256 bytes of cause.
 func (q *Queue) DeadLetter(ctx context.Context, cause string, jobs ...Job) (lost []string, err error) {
 	action := &synodpb.SettleRequest_DeadLetter_{DeadLetter: &synodpb.SettleRequest_DeadLetter{Error: errorText(cause)}}
 	return q.settle(ctx, &synodpb.SettleRequest{Action: action}, nil, jobs)

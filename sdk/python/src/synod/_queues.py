@@ -22,7 +22,7 @@ from synod._job import (
 from synod._query import Query, decode_query, encode_query
 from synod._queue_set import QueueSet
 from synod._reads import Consistency, consistency_of, decode_time
-from synod._worker import ERROR_LENGTH
+from synod._worker import shorten_error
 from synod.v1 import log_pb2, queues_pb2
 
 if TYPE_CHECKING:
@@ -197,7 +197,7 @@ class Queue(QueueSet):
         self, jobs: Receipts, *, delay: float | timedelta | None = None, error: str = "", timeout: float | None = None
     ) -> Sequence[str]:
         """Fails the attempts. The jobs are available again after `delay`, by default the queue's backoff. A job that has
-        used its attempts becomes a dead letter, with the first 256 bytes of `error`."""
+        used its attempts becomes a dead letter, with up to 256 bytes of `error`."""
         fail = {"delay": _validate.duration("delay", delay, allow_zero=True), "error": _error(error)}
         return self._settle(jobs, timeout, fail=fail)
 
@@ -217,7 +217,7 @@ class Queue(QueueSet):
         return self._settle(jobs, timeout, release={"delay": timedelta(seconds=seconds)})
 
     def dead_letter(self, jobs: Receipts, *, error: str = "", timeout: float | None = None) -> Sequence[str]:
-        """Turns jobs into dead letters, with the first 256 bytes of `error`."""
+        """Turns jobs into dead letters, with up to 256 bytes of `error`."""
         return self._settle(jobs, timeout, dead_letter={"error": _error(error)})
 
     def _settle(self, jobs: Receipts, timeout: float | None, **action: Any) -> Sequence[str]:
@@ -357,7 +357,7 @@ def _count(name: str, value: int | None, minimum: int = 1) -> int | None:
 
 
 def _error(text: str) -> str:
-    return _validate.text("error", text)[:ERROR_LENGTH]
+    return shorten_error(_validate.text("error", text))
 
 
 def _info(wire: queues_pb2.Queue) -> QueueInfo:

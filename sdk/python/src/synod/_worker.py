@@ -29,8 +29,8 @@ from synod.v1 import queues_pb2
 #: Seconds that a claim waits. A worker that stops waits for the response.
 _CLAIM_WAIT = 1
 _CLAIM_TIMEOUT = 5.0
-#: The member keeps at most this much of an error.
-ERROR_LENGTH = 256
+#: Characters that are sent of each end of a long error.
+_ERROR_END_LENGTH = 4_096
 #: The part of a lease that a handler may use. The rest is its time to stop, and covers the drift of the clocks.
 _USABLE_LEASE = 0.9
 #: Seconds before a job is released after an outage, so that it does not run in a tight loop.
@@ -154,7 +154,7 @@ class Worker:
             if not isinstance(error, PermanentError) and any(map(_is_outage, (error, error.__cause__))):
                 time.sleep(_OUTAGE_PAUSE)
                 return _RELEASE
-            message = (str(error) or type(error).__name__)[:ERROR_LENGTH].encode(errors="replace").decode()
+            message = shorten_error(str(error) or type(error).__name__).encode(errors="replace").decode()
             return {"dead_letter" if isinstance(error, PermanentError) else "fail": {"error": message}}
         return {"ack": {}}
 
@@ -202,6 +202,12 @@ class Worker:
         """Returns whether the receipt was valid."""
         request = queues_pb2.SettleRequest(queue=job.queue, receipts=[job.receipt], **action)
         return not self._connection.request(self._connection.queues.Settle, request, timeout).lost
+
+
+def shorten_error(text: str) -> str:
+    """Both ends of a long error. The member chooses the lines to keep."""
+    start, rest = text[:_ERROR_END_LENGTH], text[_ERROR_END_LENGTH:]
+    return start + rest[-_ERROR_END_LENGTH:]
 
 
 def _is_outage(error: BaseException | None) -> bool:

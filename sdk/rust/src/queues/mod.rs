@@ -27,8 +27,8 @@ use synod_proto::v1::{
 };
 use tonic::{Request, Response, Status};
 
-/// Bytes of an error that are sent; the log keeps no more.
-const ERROR_BYTES: usize = 256;
+/// Bytes that are sent of each end of a long error. The member chooses the lines to keep.
+const ERROR_END_BYTES: usize = 4_096;
 const WORKER_BYTES: usize = 64;
 
 /// A work queue. Each entry that matches its query is a job, which is delivered at least once. A result that is appended with
@@ -99,7 +99,9 @@ fn default_worker_name() -> String {
 }
 
 fn shorten(error: &str) -> String {
-    error[..error.floor_char_boundary(ERROR_BYTES)].to_owned()
+    let (start, rest) = error.split_at(error.floor_char_boundary(ERROR_END_BYTES));
+    let end = &rest[rest.floor_char_boundary(rest.len().saturating_sub(ERROR_END_BYTES))..];
+    [start, end].concat()
 }
 
 impl Queue {

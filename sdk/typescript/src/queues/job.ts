@@ -102,9 +102,12 @@ export function validateAck(value: unknown, name: string): Job[] {
   return jobs;
 }
 
-/** The part of an error message that the member keeps, or more. */
+const ERROR_END_LENGTH = 4096;
+
+/** Both ends of a long error message. The member chooses the lines to keep. */
 export function shortenError(message: string): string {
-  return message.slice(0, 256).toWellFormed();
+  const rest = message.slice(ERROR_END_LENGTH);
+  return (message.slice(0, ERROR_END_LENGTH) + rest.slice(-ERROR_END_LENGTH)).toWellFormed();
 }
 
 /** Jobs that an append cancels. Those that have finished are ignored. */

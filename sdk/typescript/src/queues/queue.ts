@@ -225,7 +225,7 @@ export class Queue extends QueueSet {
 
   /**
    * Fails the attempts. The jobs are available again after `delay`, by default the queue's backoff. A job that has used its
-   * attempts becomes a dead letter, with the first 256 bytes of `error`.
+   * attempts becomes a dead letter, with up to 256 bytes of `error`.
    */
   async fail(
     jobs: Receipts,
@@ -255,7 +255,7 @@ export class Queue extends QueueSet {
     );
   }
 
-  /** Turns jobs into dead letters, with the first 256 bytes of `error`. */
+  /** Turns jobs into dead letters, with up to 256 bytes of `error`. */
   async deadLetter(jobs: Receipts, options?: RequestOptions & { error?: string | undefined }): Promise<string[]> {
     const { timeout, signal, ...deadLetter } = validate.options(options, { ...REQUEST_OPTIONS, error });
     return this.#settle(jobs, { deadLetter }, { timeout, signal });

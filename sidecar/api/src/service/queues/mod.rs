@@ -8,6 +8,7 @@ mod control;
 mod count;
 mod create;
 mod deaths;
+mod error_text;
 mod jobs;
 mod listing;
 mod monitor;
@@ -74,12 +75,6 @@ fn operation(name: &str, action: QueueAction) -> Operation {
     Operation::Queue(Box::new(QueueOperation { name: name.to_owned(), action }))
 }
 
-/// Cuts an error to the length that a job keeps.
-fn shorten(mut error: String) -> String {
-    error.truncate(error.floor_char_boundary(limits::JOB_ERROR_BYTES));
-    error
-}
-
 fn settlement(action: Option<Action>) -> Result<Settlement> {
     Ok(
         match action.ok_or_else(|| {
@@ -92,10 +87,10 @@ fn settlement(action: Option<Action>) -> Result<Settlement> {
             },
             Action::Fail(fail) => Settlement::Retry {
                 delay: config::duration("delay", fail.delay)?,
-                error: shorten(fail.error),
+                error: error_text::shorten(&fail.error),
             },
             Action::Extend(extend) => Settlement::Extend(config::duration("lease", extend.lease)?),
-            Action::DeadLetter(letter) => Settlement::DeadLetter(shorten(letter.error)),
+            Action::DeadLetter(letter) => Settlement::DeadLetter(error_text::shorten(&letter.error)),
         },
     )
 }
