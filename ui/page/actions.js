@@ -15,7 +15,7 @@ function quote(word) {
   return `$'${[...new TextEncoder().encode(word)].map((byte) => `\\x${byte.toString(16).padStart(2, "0")}`).join("")}'`;
 }
 
-function showDialog(title, content, button) {
+export function showDialog(title, content, button) {
   const close = element("button", { onclick: () => dialog.close() }, "Close");
   const dialog = element("dialog.card", { "aria-label": title, onclose: () => dialog.remove() },
     element("header", {}, element("h2", {}, title)), content, element("footer.buttons", {}, button, close));
@@ -36,6 +36,7 @@ function offerCommand(title, subcommand, logId, operands) {
 /** `verb` is the subcommand of `synod queue`, and by default also the end of the request's path. */
 const QUEUE_ACTIONS = {
   retry: { label: "Retry", verb: "retry" },
+  runNow: { label: "Run now", verb: "retry", describe: (job) => `Run ${job} now` },
   cancel: { label: "Cancel", verb: "cancel", isFinal: true },
   retryAllDead: { label: "Retry", verb: "retry", all: true },
   cancelAllDead: { label: "Cancel", verb: "cancel", all: true, isFinal: true },
@@ -57,11 +58,11 @@ function confirmAction(title, question, label, act) {
  * same index is another job.
  */
 export function queueButton(action, { logId, queue, index }, onChange) {
-  const { label, verb, path = verb, paused, all, isFinal } = QUEUE_ACTIONS[action];
+  const { label, verb, path = verb, paused, all, isFinal, describe } = QUEUE_ACTIONS[action];
   const isBulk = all || Array.isArray(index);
   let subject = index ? `job ${index}` : "the queue";
   if (isBulk) subject = all ? "all dead letters" : `the ${index.length} on this page`;
-  const title = `${label} ${subject}`;
+  const title = describe?.(subject) ?? `${label} ${subject}`;
   async function act() {
     try {
       if (!cluster.reference) throw new Error("No member responds.");

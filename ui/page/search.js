@@ -5,7 +5,7 @@
 import { cluster, read } from "./cluster.js";
 import { element, emptyState, notice, panel, reload, render, table, url } from "./dom.js";
 import { count, printable, timestamp } from "./format.js";
-import { jobButtons, labels, stateBadge } from "./jobs.js";
+import { errorText, jobButtons, labels, stateBadge } from "./jobs.js";
 import { readEntry, scan } from "./log.js";
 import { preview } from "./payload.js";
 
@@ -112,6 +112,6 @@ function jobLine({ queue, index, job, outcome }, logId) {
     element("div", {},
       element("a", { href: url("/queues", { name: queue }) }, printable(queue)), " ", stateBadge(job?.state ?? outcome), " ",
       element("span.label", {}, details.filter(Boolean).join(", ")),
-      job?.error && element("div.error", {}, printable(job.error))),
+      job?.error && element("div.error", {}, errorText(job.error))),
     job && jobButtons(job.state, { logId, queue, index }, reload));
 }

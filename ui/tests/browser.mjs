@@ -509,6 +509,42 @@ test("the search shows what happened to an order", async (t) => {
   await expectText(page, ".empty strong", "There is no such entry");
 });
 
+test("ten tracebacks fit a screen, and a timer can run now", async (t) => {
+  const dev = await startDev(t, 1);
+  await dev.call("PUT", "/v1/queues/mail?types=send-confirmation");
+  const mail = (order) => ({ type: "send-confirmation", tags: [`order:${order}`, `customer:${crypto.randomUUID()}`, "tenant:acme"], text: JSON.stringify({ order, to: "ada@example.com" }) });
+  await dev.append([...descending(1010, 1001).map(mail), { ...mail(1011), delay_ms: 3_600_000 }]);
+  const exception = "smtplib.SMTPRecipientsRefused: {'ada@example.com': (550, b'5.1.1 User unknown')}";
+  const frame = '  File "/app/shop/mail.py", line 41, in send\n    server.send_message(message)\n';
+  const errors = [
+    `Traceback (most recent call last):\n${frame.repeat(12)}${exception}\n`,
+    `TypeError: Cannot read properties of undefined (reading 'email')${"\n    at send (file:///app/mail.js:41:17)".repeat(10)}`,
+    `send mail: ${"dial tcp 10.0.0.7:587: connect: connection refused; ".repeat(8)}`,
+  ];
+  const { jobs } = await dev.call("POST", "/v1/queues/mail/claim?max=10&worker=mailer-7d9f8b6c5d-x2x4q:17");
+  for (const [number, { receipt }] of jobs.entries()) {
+    const action = number < 8 ? "dead-letter?" : "fail?delay_ms=600000&";
+    await dev.call("POST", `/v1/queues/mail/${action}receipts=${receipt}&error=${encodeURIComponent(errors[number % 3])}`);
+  }
+  const page = await open(t, dev.url.replace("/#", "/queues?name=mail#"), { viewport: { width: 1440, height: 800 } });
+  await expectText(page, '[data-job="1"] .error', exception);
+  await expectText(page, '[data-job="2"] .error', /^TypeError.*'email'\)$/);
+  await page.evaluate(() => scrollTo(0, document.body.scrollHeight));
+  await screenshot(page, "failed-jobs");
+  const [bar, first] = await Promise.all([".top", '[data-job="1"]'].map((selector) => page.locator(selector).boundingBox()));
+  assert.ok(first.y >= bar.height, "the first and the last job are not visible together");
+  await page.locator('[data-job="1"] .error button').click();
+  assert.ok((await page.locator("dialog pre").innerText()).endsWith(frame + exception));
+  await screenshot(page, "traceback");
+  await click(page, "Close", "button");
+  await expectText(page, '[data-job="11"] .buttons button', "Run now");
+  await click(page, "Run job 11 now", "button");
+  await expectText(page, '[data-job="11"] .badge', "available");
+  await submit(page, "Search", "order:1010");
+  assert.ok((await page.locator(".job .error").innerText()).endsWith(frame + exception));
+  await screenshot(page, "search-traceback");
+});
+
 test("the rows of a table are listed, paged and filtered", async (t) => {
   const dev = await startDev(t, 1, (dir) => {
     writeFileSync(join(dir, "rules"), "rules: [{category: config, keepLast: 1}]");
