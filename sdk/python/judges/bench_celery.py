@@ -28,11 +28,12 @@ PRODUCERS = 4
 #: Tasks a second while the latency is measured.
 PACE = 50
 #: After so many seconds either broker delivers a task again that no worker has. The defaults would make the run long.
-OPTIONS = {"lease": 5, "visibility_timeout": 5}
+REDELIVERY = 5
 
 # The URL is $CELERY_BROKER_URL.
 app = Celery("bench_celery")
-app.conf.update(broker_transport_options=OPTIONS, task_acks_late=True)
+option = "lease" if app.conf.broker_url == "synod://" else "visibility_timeout"
+app.conf.update(broker_transport_options={option: REDELIVERY}, task_acks_late=True)
 
 
 @app.task(name="note")
@@ -74,7 +75,7 @@ class RedisBroker:
         # If Redis was killed while a worker had this lock, it would block the search below for five minutes.
         self._client.delete("unacked_mutex")
         # A worker looks for expired tasks only every 100 s. They are late, and must not count as lost.
-        with Connection(self.url, transport_options=OPTIONS) as connection:
+        with Connection(self.url, transport_options={"visibility_timeout": REDELIVERY}) as connection:
             connection.default_channel.qos.restore_visible(interval=1)
         return sum(self._client.pipeline().llen("celery").hlen("unacked").execute())
 

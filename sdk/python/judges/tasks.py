@@ -12,6 +12,7 @@ LEASE = 10
 
 app = Celery("tasks", broker="synod://")
 app.conf.update(broker_transport_options={"lease": LEASE}, task_acks_late=True, worker_prefetch_multiplier=1)
+app.conf.update(worker_proc_alive_timeout=120, worker_direct="WORKER_DIRECT" in os.environ)
 
 
 @app.task(bind=True)

@@ -12,12 +12,14 @@ from datetime import datetime, timedelta, timezone
 from pathlib import Path
 
 import pytest
+from celery.utils.nodenames import worker_direct
 from kombu import Exchange, Queue
 from kombu.exceptions import OperationalError
 from tasks import LEASE, app, note
 
 import synod
 from synod.celery._http import HttpClient
+from synod.celery._worker import check_retention
 from synod.testing import Cluster
 
 
@@ -40,6 +42,17 @@ def worker(*options):
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
+
+
+def wait_until(condition):
+    deadline = time.monotonic() + 120
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.1)
+
+
+def wait_for_log(text):
+    wait_until(lambda: Path("log").exists() and text in Path("log").read_text())
 
 
 def runs(at_least):
@@ -171,13 +184,193 @@ def test_a_task_is_stored_once_if_celery_retries_an_unconfirmed_publication(brok
     assert (failures, synod_log.queue("celery/celery/0").get().backlog) == ([], 1)
 
 
-def test_a_queue_beyond_the_limit_of_a_worker_is_rejected_without_harm(broker):
-    consumer = broker.Consumer([Queue(f"q{number}") for number in range(8)])
-    consumer.consume()
-    for name in ("ninth", "tenth"):
-        with pytest.raises(ValueError, match="priority_steps"):
-            consumer.add_queue(Queue(name)).consume(name)
-    consumer.cancel()
+@pytest.fixture
+def requests(monkeypatch):
+    """The paths of all attempts."""
+    attempt, paths = HttpClient.attempt, []
+
+    def record(http, method, path, *arguments, **parameters):
+        paths.append(path)
+        return attempt(http, method, path, *arguments, **parameters)
+
+    monkeypatch.setattr(HttpClient, "attempt", record)
+    return paths
+
+
+def test_a_task_is_one_request_also_after_a_restart_and_while_the_broker_is_down(synod_cluster, broker, requests):
+    note.apply_async(["declares the queue"], connection=broker)
+    requests.clear()
+    synod_cluster.kill(0)
+    synod_cluster.start(0)
+    with synod_cluster.client() as log:
+        log.append("it is ready")
+    note.apply_async(["sent"], connection=broker, retry=False)
+    synod_cluster.kill(0)
+    with pytest.raises(OperationalError):
+        note.apply_async(["not sent"], connection=broker, retry=False)
+    assert requests == ["entries", "entries"]
+
+
+@pytest.mark.parametrize("route", [{"queue": "b", "declare": []}, {"exchange": "all", "routing_key": "any"}])
+def test_a_deleted_queue_gets_the_tasks_of_a_producer_that_does_not_declare_it(broker, synod_log, route):
+    for name in "abc":
+        Queue(name, Exchange("all", "fanout"))(broker).declare()
+    with app.connection() as other:
+        note.apply_async(["old"], connection=other, **route)
+        synod_log.queue("celery/b/0").delete()
+        note.apply_async(["new"], connection=other, **route)
+    assert broker.default_channel.basic_get("b").payload[0] == ["new"]
+
+
+@pytest.mark.parametrize("is_retried", [True, False])
+def test_the_lost_response_of_a_claim_costs_no_attempt(broker, monkeypatch, is_retried):
+    attempt = HttpClient.attempt
+
+    def lose_response(*arguments, **parameters):
+        attempt(*arguments, **parameters)
+        raise synod.SynodError(synod.Reason.TRANSPORT, "reset")
+
+    note.apply_async(["task"], connection=broker)
+    channel = broker.channel()
+    with monkeypatch.context() as patch, pytest.raises(synod.SynodError, match="reset"):
+        patch.setattr(HttpClient, "attempt", lose_response)
+        channel.basic_get("celery")
+    if not is_retried:
+        channel.close()
+        channel = broker.channel()
+    assert channel.basic_get("celery").delivery_info["redelivered"] is False
+
+
+def test_a_callback_is_stored_once_after_a_long_outage(synod_cluster, synod_log, broker):
+    note.apply_async(["first"], link=note.si("connects"), connection=broker)
+    with worker("--concurrency=1", "--logfile=log"):
+        runs(2)
+        note.apply_async(["parent", "finish"], link=note.si("callback"), connection=broker)
+        runs(3)
+        # A paused member later executes the requests that have timed out.
+        synod_cluster.pause(0)
+        Path("finish").touch()
+        wait_for_log("is waiting for the log")
+        time.sleep(LEASE)
+        synod_cluster.resume(0)
+        wait_until(lambda: synod_log.queue("celery/celery/0").get().backlog == 0)
+    assert runs(4)[2:] == ["parent", "callback"]
+
+
+def test_a_task_in_the_pipe_of_a_child_is_acknowledged_at_a_warm_shutdown(broker, synod_log):
+    note.apply_async(["first"], connection=broker)
+    with worker("--concurrency=1", "--loglevel=debug", "--logfile=log") as process:
+        wait_until(lambda: synod_log.queue("celery/celery/0").get().acknowledged)
+        inspect = app.control.inspect(connection=broker, limit=1, timeout=60)
+        (stats,) = inspect.stats().values()
+        (child,) = stats["pool"]["processes"]
+        os.kill(child, signal.SIGSTOP)
+        note.apply_async(["second"], connection=broker)
+        wait_until(lambda: all(stats["pool"]["writes"]["total"] == 2 for stats in inspect.stats().values()))
+        process.terminate()
+        wait_for_log("Stopping Pool")
+        os.kill(child, signal.SIGCONT)
+        assert process.wait(120) == 0
+    assert (runs(2), synod_log.queue("celery/celery/0").get().backlog) == (["first", "second"], 0)
+
+
+def test_a_worker_that_was_frozen_does_not_start_a_task_that_another_has_now(broker, synod_log):
+    note.apply_async(["running", "finish"], connection=broker)
+    prefetched = note.apply_async(["prefetched"], connection=broker)
+    with worker("--concurrency=1", "--prefetch-multiplier=2", "--loglevel=info", "--logfile=log") as process:
+        runs(1)
+        wait_for_log(prefetched.id)
+        process.send_signal(signal.SIGSTOP)
+        Path("finish").touch()
+        queue = synod_log.queue("celery/celery/0")
+        for _ in range(2):
+            queue.ack(queue.claim(1, wait=60))
+        process.send_signal(signal.SIGCONT)
+        note.apply_async(["next"], connection=broker)
+        assert runs(2) == ["running", "next"]
+
+
+def test_a_new_worker_deletes_the_empty_direct_queues_of_former_ones(broker, synod_log, monkeypatch):
+    monkeypatch.setenv("WORKER_DIRECT", "1")
+    worker_direct("idle@pod")(broker).declare()
+    for name in ("away@pod", "new@pod"):
+        note.apply_async([name], exchange="C.dq2", routing_key=name, connection=broker)
+    with worker("--concurrency=1", "--hostname=new@pod"):
+        assert runs(1) == ["new@pod"]
+    assert broker.transport.broker.queues() == {"celery", "away@pod.dq2", "new@pod.dq2"}
+    assert not synod_log.stream("celery.bindings:C.dq2").load().entries
+
+
+def test_a_consumer_serves_all_queues_that_a_log_can_have(broker):
+    queues, received = [Queue(f"{'long-name-' * 3}{number}") for number in range(64)], []
+    with broker.Consumer(queues, on_message=received.append):
+        broker.Producer().publish("task", routing_key=queues[-1].name, priority=9)
+        broker.drain_events(timeout=60)
+    assert received[0].payload == "task"
+
+
+@pytest.mark.parametrize(
+    ("order", "expected"), [("round_robin", "ububub"), ("priority", "uuubbb"), ("sorted", "bbbuuu")]
+)
+def test_the_order_of_queues(broker, order, expected):
+    for name in "bbbuuu":
+        note.apply_async([name], queue=name, connection=broker)
+    received = []
+    with (
+        app.connection(transport_options={"queue_order_strategy": order}) as connection,
+        connection.Consumer([Queue("u"), Queue("b")], on_message=received.append, prefetch_count=1),
+    ):
+        for _ in expected:
+            connection.drain_events(timeout=60)
+            received[-1].ack()
+    assert "".join(message.payload[0][0] for message in received) == expected
+
+
+def test_an_unknown_option_gives_one_warning(broker, caplog):
+    for _ in range(2):
+        with app.connection(transport_options={"visibility_timeout": 60, "max_retries": 1}) as connection:
+            connection.connect()
+    (warning,) = caplog.messages
+    assert "visibility_timeout" in warning
+
+
+def test_a_huge_message_is_not_mistaken_for_an_outage(broker):
+    with pytest.raises(OperationalError, match="1 MiB"):
+        note.apply_async(["x" * 6_000_000], connection=broker)
+
+
+def with_retention(retention, is_bounded):
+    return pytest.param(is_bounded, marks=pytest.mark.synod(retention=retention))
+
+
+@pytest.mark.parametrize(
+    "is_bounded",
+    [
+        with_retention(None, False),
+        with_retention({"maxAge": "1h"}, False),
+        with_retention(
+            {"rules": [{"types": ["celery.message"], "keep": "forever"}, {"category": "celery", "maxAge": "1h"}]}, False
+        ),
+        with_retention({"rules": [{"types": ["celery.message"], "maxAge": "1h"}]}, True),
+        with_retention({"rules": [{"category": "celery", "maxAge": "1h"}]}, True),
+        with_retention({"rules": [{"category": "celery", "truncate": True}], "maxAge": "1h"}, True),
+        with_retention({"rules": [{"truncate": True}], "maxAge": "1h"}, True),
+    ],
+)
+def test_heartbeats_expire_or_the_worker_names_the_missing_rule(synod_cluster, synod_log, broker, caplog, is_bounded):
+    check_retention(broker.connection.broker)
+    assert ("{types: [celery.message], maxAge: 1h}" not in caplog.text) == is_bounded
+    dispatcher = app.events.Dispatcher(broker)
+    dispatcher.send("worker-heartbeat")
+    (first,) = synod_log.stream("celery:exchange/celeryev").read(retained_only=True)
+
+    def has_expired():
+        dispatcher.send("worker-heartbeat")
+        synod_cluster.advance_time(timedelta(days=2))
+        return all(entry.index != first.index for entry in synod_log.read(retained_only=True))
+
+    if is_bounded:
+        wait_until(has_expired)
 
 
 def test_a_producer_need_not_declare_a_fanout_exchange(broker):
@@ -187,7 +380,7 @@ def test_a_producer_need_not_declare_a_fanout_exchange(broker):
     assert broker.default_channel.basic_get("audit") is not None
 
 
-@pytest.mark.synod(retention={"maxAge": "1h"})
+@pytest.mark.synod(retention={"maxAge": "1h", "rules": [{"truncate": True}]})
 @pytest.mark.parametrize("another_matches", [False, True])
 def test_a_task_whose_binding_has_expired_is_rejected(synod_cluster, synod_log, broker, another_matches):
     Queue("images", Exchange("media", "topic"), "image.*")(broker).declare()
@@ -247,17 +440,34 @@ def test_the_grant_of_the_guide_is_enough_over_tls(remote_cluster):
         note.apply_async(["purged"], connection=broker)
         assert broker.default_channel.queue_purge("celery") == 1
         # A child inherits its parent's TLS sessions, and must neither use nor end them.
-        with worker("--concurrency=1", "--max-tasks-per-child=1") as process:
+        with worker("--concurrency=1", "--max-tasks-per-child=1", "--logfile=log") as process:
+            wait_for_log("{types: [celery.message], maxAge: 1h}")
             for number in range(2):
                 note.apply_async([f"a{number}"], countdown=1, link=note.si(f"b{number}"), connection=broker)
             runs(4)
-            broker.transport.broker.recreate_if_deleted("celery", 0)
             assert app.control.ping(connection=broker, limit=1, timeout=60)
             process.terminate()
             assert process.wait(120) == 0
     assert sorted(runs(4)) == ["a0", "a1", "b0", "b1"]
     with remote_cluster.client() as log:
         assert log.queue("celery/celery/0").get().acknowledged == 4
+
+
+def test_a_grant_sees_only_its_own_retention_rules(remote_cluster, caplog):
+    grant(remote_cluster, "read", "append", "consume")
+    rules = "rules: [{types: [celery.message, celeryx.secret], maxAge: 1h}, {category: secret, keep: forever}]"
+    env = {
+        "SYNOD_SOCKET": remote_cluster.sockets[0],
+        "SYNOD_DATA_DIR": remote_cluster.directory / "dev-0",
+        "PATH": os.environ["PATH"],
+    }
+    subprocess.run(
+        [remote_cluster.program, "admin", "retention", "set", "-", "--yes"], input=rules.encode(), env=env, check=True
+    )
+    with app.connection() as connection:
+        check_retention(connection.connection.broker)
+        assert caplog.messages == []
+        assert "secret" not in json.dumps(connection.connection.broker.http.request("GET", "status"))
 
 
 def test_a_missing_permission_and_an_untrusted_server_are_errors(remote_cluster, monkeypatch):

@@ -6,12 +6,12 @@
 | a queue, for each step of priority | the queue `celery/NAME/STEP` of the tag `celery:queue/NAME/STEP` |
 | an exchange                        | the tag `celery:exchange/NAME`, to which temporary queues listen |
 | its bindings of durable queues     | the stream `celery.bindings:NAME`                                |
-| the steps that a queue has had     | the stream `celery.bindings:queue/NAME`                          |
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import time
+from collections.abc import Callable, Collection, Iterator, Sequence
 from datetime import datetime, timezone
 from typing import Any
 from urllib.parse import quote
@@ -20,6 +20,7 @@ from uuid import uuid4
 from kombu.utils import json
 
 from synod._errors import Reason, Resource, SynodError
+from synod._threads import logger
 from synod.celery._http import HttpClient
 
 #: A message as kombu's virtual transports have it: its body, headers and properties.
@@ -33,6 +34,10 @@ MAX_JOBS = 100
 _QUEUE_OPTIONS = {"timeout_ms": 30 * 86_400_000, "max_attempts": 1_000, "max_backoff_ms": 10_000}
 #: The property in which a message keeps its idempotency key after a failed publication.
 _RETRY_KEY = "synod_retry_key"
+#: The log's limit. A member closes the connection during a much larger request, which would look like an outage.
+_MAX_MESSAGE_BYTES = 1 << 20
+#: Seconds between a worker's attempts to declare something on a full disk.
+_DECLARATION_INTERVAL = 5
 
 
 def queue_path(name: str) -> str:
@@ -66,7 +71,12 @@ class Broker:
     def __init__(self, http: HttpClient, namespace: str, steps: Sequence[int], lease: float) -> None:
         self.http, self.namespace, self.steps, self._lease = http, namespace, sorted(steps), lease
         #: The durable queues that this connection has declared.
-        self._declared: set[str] = set()
+        self.declared: set[str] = set()
+        #: A worker must start on a full disk, because only finished tasks free space.
+        self.is_worker = False
+        #: A worker's declarations that a full disk has rejected, by queue or by exchange and binding.
+        self._postponed: dict[object, Callable[[], object]] = {}
+        self._declare_at = 0.0
 
     def queue_name(self, queue: str, step: int) -> str:
         return f"{self.namespace}/{queue}/{step}"
@@ -83,21 +93,44 @@ class Broker:
     def tail(self) -> int:
         return int(self.http.request("GET", "tail")["last_index"])
 
-    def publish(self, message: RawMessage, tags: Sequence[str]) -> None:
-        """Appends a message once, also if the request has to be retried."""
+    def publish(
+        self, message: RawMessage, tags: Sequence[str], queues: Collection[str] = (), priority: int = 0
+    ) -> None:
+        """Appends a message once, also if the request has to be retried. Those of `queues` that are missing are created.
+
+        Their existence is a precondition of the append, because a new queue skips all earlier entries.
+        """
         parameters: dict[str, Any] = {"type": f"{self.namespace}.message", "tags": tags}
+        parameters["required_queues"] = [self.queue_name(queue, self._step(priority)) for queue in queues]
         if (due := _due_time(message)) is not None:
             parameters["due_time"] = due.isoformat()
         key = message["properties"].pop(_RETRY_KEY, None) or uuid4().hex
+        body = json.dumps(message).encode()
+        if len(body) > _MAX_MESSAGE_BYTES:
+            raise SynodError(
+                Reason.TOO_LARGE,
+                f"the message has {len(body)} bytes, and the limit is 1 MiB: store the data elsewhere, and pass its name",
+            )
         try:
-            self.http.request("POST", "entries", json.dumps(message).encode(), key, **parameters)
-        except SynodError as error:
-            if (error.reason, error.resource) == (Reason.CONFLICT, Resource.KEY):
-                # The earlier publication has succeeded. This one differs from it in its delivery tag.
-                return
+            while not self._append(body, key, parameters):
+                for queue in queues:
+                    self._create_steps(queue)
+        except SynodError:
             # kombu retries on a new connection, but with the same dictionary of properties.
             message["properties"][_RETRY_KEY] = key
             raise
+
+    def _append(self, body: bytes, key: str, parameters: dict[str, Any]) -> bool:
+        """Returns False if a queue is missing."""
+        try:
+            self.http.request("POST", "entries", body, key, **parameters)
+        except SynodError as error:
+            if (error.reason, error.resource) == (Reason.NOT_FOUND, Resource.QUEUE):
+                return False
+            # A conflict means that an earlier publication has succeeded, which differed in its delivery tag.
+            if (error.reason, error.resource) != (Reason.CONFLICT, Resource.KEY):
+                raise
+        return True
 
     def read(self, tags: Sequence[str], after: int, retained_only: bool = True) -> Iterator[dict[str, Any]]:
         """The entries that have any of these tags. Without `retained_only`, raises if some may have expired."""
@@ -121,63 +154,96 @@ class Broker:
     def _statuses(self, queue: str) -> list[dict[str, Any]]:
         return [status for step in self.steps if (status := self._status(queue, step)) is not None]
 
+    def _exists(self, queue: str, step: int) -> bool:
+        try:
+            # Unlike the status, a job beyond the end of the log needs no tag index, which a full disk can stop.
+            self.http.request("GET", f"{queue_path(self.queue_name(queue, step))}/job", index=2**53)
+        except SynodError as error:
+            if error.reason is Reason.NOT_FOUND:
+                return False
+            raise
+        return True
+
     def has_queue(self, queue: str) -> bool:
-        return self._status(queue, self.steps[0]) is not None
+        return any(self._exists(queue, step) for step in self.steps)
 
     def size(self, queue: str) -> int:
         """The number of messages that wait for a worker."""
-        return sum(status["backlog"] - status["leased"] for status in self._statuses(queue))
+        try:
+            return sum(status["backlog"] - status["leased"] for status in self._statuses(queue))
+        except SynodError as error:
+            # kombu asks with each declaration, but a worker does not use the result.
+            if self.is_worker and error.reason is Reason.BEHIND:
+                return 0
+            raise
 
     def has_unfinished_messages(self, queue: str) -> bool:
         return any(
             status["backlog"] or status["scheduled"] or status["dead_letters"] for status in self._statuses(queue)
         )
 
+    def queues(self) -> set[str]:
+        """The namespace's durable queues."""
+        prefix = f"{self.namespace}/"
+        names = (queue["name"] for queue in self.http.request("GET", "queues")["queues"])
+        return {name.removeprefix(prefix).rpartition("/")[0] for name in names if name.startswith(prefix)}
+
+    def _declare(self, subject: object, declare: Callable[[], object]) -> None:
+        try:
+            declare()
+            self._postponed.pop(subject, None)
+        except SynodError as error:
+            if not self.is_worker or error.reason is not Reason.DISK_FULL:
+                raise
+            if subject not in self._postponed:
+                logger.warning("the worker will declare %s when the log has space: %s", subject, error)
+            self._postponed[subject] = declare
+
+    def declare_postponed(self) -> None:
+        if self._postponed and time.monotonic() >= self._declare_at:
+            self._declare_at = time.monotonic() + _DECLARATION_INTERVAL
+            for subject, declare in list(self._postponed.items()):
+                self._declare(subject, declare)
+
+    def is_postponed(self, queue: str) -> bool:
+        return queue in self._postponed
+
     def create_queue(self, queue: str) -> None:
+        self._declare(queue, lambda: self._create_steps(queue))
+        self.declared.add(queue)
+
+    def _create_steps(self, queue: str) -> None:
         """Creates what is missing. A queue that exists keeps the options that an administrator has given it."""
         options: dict[str, Any] = {"lease_ms": round(self._lease * 1_000), **_QUEUE_OPTIONS}
-        steps_tag = self._bindings_tag(f"queue/{queue}")
-        records = (entry for entry in self.read([steps_tag], 0) if not entry.get("tombstone"))
-        former_steps = {step for entry in records for step in json.loads(entry["text"])}
         for step in self.steps:
-            if self._status(queue, step) is None:
-                # A new queue gets the messages that were sent before its declaration. One that was deleted has
-                # forgotten which messages are finished, so it must skip them all.
-                start: dict[str, Any] = {"after": self.tail()} if step in former_steps else {}
-                path = queue_path(self.queue_name(queue, step))
+            if not self._exists(queue, step):
+                # Earlier tasks belong to a queue of this name that was deleted, and may have finished.
                 config = {"query": _any_of([self.queue_tag(queue, step)]), **options}
-                self.http.request("PUT", path, json.dumps({"config": config, **start}).encode())
-        self._declared.add(queue)
-        if not former_steps.issuperset(self.steps):
-            self.http.request("POST", "entries", json.dumps(self.steps).encode(), uuid4().hex, tags=steps_tag)
+                body = json.dumps({"config": config, "after": self.tail()}).encode()
+                self.http.request("PUT", queue_path(self.queue_name(queue, step)), body)
 
-    def recreate_if_deleted(self, queue: str, priority: int) -> None:
-        """Celery declares a queue once for each connection, and would not notice that its tasks go nowhere.
-
-        The result must not be cached: a queue that is created again skips every earlier task.
-        """
-        if queue not in self._declared:
-            return
-        step = self._step(priority)
+    def delete_queue(self, queue: str, if_empty: bool) -> bool:
+        """Returns False if `if_empty` has kept the queue."""
+        if if_empty and self.has_unfinished_messages(queue):
+            return False
         try:
-            # Unlike a request for the status, one for a job beyond the end of the log reads no entry.
-            self.http.request("GET", f"{queue_path(self.queue_name(queue, step))}/job", index=2**53)
+            for step in self.steps:
+                self.http.request("DELETE", queue_path(self.queue_name(queue, step)), if_empty=json.dumps(if_empty))
         except SynodError as error:
-            if error.reason is not Reason.NOT_FOUND:
-                raise
-            self.create_queue(queue)
-
-    def delete_queue(self, queue: str) -> None:
-        for step in self.steps:
-            self.http.request("DELETE", queue_path(self.queue_name(queue, step)))
-        self._declared.discard(queue)
+            if error.reason is Reason.CONFLICT:
+                # A task has just arrived. The steps that are gone were empty, and return when they are needed.
+                return False
+            raise
+        self.declared.discard(queue)
+        self._postponed.pop(queue, None)
+        return True
 
     def purge(self, queue: str) -> int:
         """Cancels the messages so far that no worker has, delayed ones included, and returns their number."""
         count, end = 0, self.tail()
         for step in self.steps:
             path = queue_path(self.queue_name(queue, step))
-            after = end if self._status(queue, step) is None else 0
+            after = 0 if self._exists(queue, step) else end
             while after < end:
                 page = self.http.request("GET", f"{path}/jobs", after=after, limit=MAX_JOBS)
                 if waiting := [job["entry"]["index"] for job in page["jobs"] if job["state"] != "leased"]:
@@ -210,6 +276,9 @@ class Broker:
             ) from error
 
     def set_binding(self, exchange: str, binding: Binding, is_bound: bool) -> None:
+        self._declare((exchange, binding), lambda: self._record_binding(exchange, binding, is_bound))
+
+    def _record_binding(self, exchange: str, binding: Binding, is_bound: bool) -> None:
         if (binding in self.bindings(exchange)) != is_bound:
             change = json.dumps({"binding": binding, "bound": is_bound}).encode()
             self.http.request("POST", "entries", change, uuid4().hex, tags=self._bindings_tag(exchange))

@@ -11,16 +11,29 @@ from collections.abc import Callable
 from queue import Empty
 from typing import Any
 
+from celery import current_app
+from celery.utils.nodenames import WORKER_DIRECT_EXCHANGE, worker_direct
 from kombu.transport import virtual
 
+from synod._errors import Reason, SynodError, is_final
 from synod.celery._broker import Binding, Broker, RawMessage, decode_message
 from synod.celery._consumer import Consumer
 from synod.celery._leases import Action
 from synod.celery._listener import Listener
 
 
+def _is_dispensable(exchange: str, routing_key: str, error: SynodError) -> bool:
+    """Whether to drop a monitoring event that the log has not taken.
+
+    Celery would block its event loop to retry a heartbeat, and collect all events in memory while the disk is full.
+    """
+    if exchange != current_app.conf.event_exchange or is_final(error):
+        return False
+    return routing_key.startswith("worker.") or error.reason is Reason.DISK_FULL
+
+
 class Channel(virtual.Channel):
-    """Only the thread that uses the connection calls its methods."""
+    """Only the thread that uses the connection calls its methods, except those that start and settle a message."""
 
     supports_fanout = True
     #: Unacknowledged messages are still jobs, and must not be published again.
@@ -37,7 +50,8 @@ class Channel(virtual.Channel):
         self._no_ack: dict[str, bool] = {}
 
     def _new_queue(self, queue: str, auto_delete: bool = False, exclusive: bool = False, **_: Any) -> None:
-        if auto_delete or exclusive or queue in self._temporary:
+        # With `control_queue_durable`, Celery relies on the broker to expire the queues of remote control.
+        if auto_delete or exclusive or queue.endswith(".pidbox") or queue in self._temporary:
             self._temporary.add(queue)
             self._position(queue)
         else:
@@ -61,16 +75,15 @@ class Channel(virtual.Channel):
         return 0
 
     def queue_delete(self, queue: str, if_unused: bool = False, if_empty: bool = False, **_: Any) -> None:
-        if if_empty and queue not in self._temporary and self._broker.has_unfinished_messages(queue):
+        if queue in self._temporary:
+            self._positions.pop(queue, None)
+        elif self._broker.delete_queue(queue, if_empty):
+            # Otherwise kombu would skip the queue's next declaration.
+            self.connection.client.declared_entities.clear()
+        else:
             return
         for exchange, routing_key, arguments in list(self.state.queue_bindings(queue)):
             self.queue_unbind(queue, exchange, routing_key, arguments)
-        if queue in self._temporary:
-            self._positions.pop(queue, None)
-        else:
-            self._broker.delete_queue(queue)
-            # Otherwise kombu would skip the queue's next declaration.
-            self.connection.client.declared_entities.clear()
 
     def _queue_bind(self, exchange: str, routing_key: str, pattern: str | None, queue: str) -> None:
         if queue not in self._temporary:
@@ -85,6 +98,9 @@ class Channel(virtual.Channel):
             self._store_binding(exchange, binding, False)
 
     def _store_binding(self, exchange: str, binding: Binding, is_bound: bool) -> None:
+        if exchange == WORKER_DIRECT_EXCHANGE.name:
+            # The queue follows from the routing key. A record for each worker's name would be kept forever.
+            return
         routing_key, pattern, queue = binding
         if self.typeof(exchange).type == "fanout":
             # For a producer that does not know the exchange's type.
@@ -93,17 +109,26 @@ class Channel(virtual.Channel):
 
     def basic_publish(self, message: RawMessage, exchange: str, routing_key: str, **_: Any) -> None:
         self._inplace_augment_message(message, exchange, routing_key)
+        try:
+            self._publish(message, exchange, routing_key)
+        except SynodError as error:
+            if not _is_dispensable(exchange, routing_key, error):
+                raise
+
+    def _publish(self, message: RawMessage, exchange: str, routing_key: str) -> None:
         is_task = "task" in message["headers"]
         queues = self._durable_queues(exchange, routing_key, is_task) if exchange else {routing_key}
         priority = self._get_message_priority(message)
-        for queue in queues:
-            self._broker.recreate_if_deleted(queue, priority)
         tags = [self._broker.queue_tag(queue, priority) for queue in queues]
         if exchange:
             tags.append(self._broker.exchange_tag(exchange))
-        self._broker.publish(message, tags)
+        # Any other message may be a reply to a temporary queue of another process, which must not become durable.
+        required = queues - self._temporary if is_task else queues & self._broker.declared
+        self._broker.publish(message, tags, required, priority)
 
     def _durable_queues(self, exchange: str, routing_key: str, is_task: bool) -> set[str]:
+        if exchange == WORKER_DIRECT_EXCHANGE.name:
+            return {worker_direct(routing_key).name}
         # A task must not miss a queue whose binding has expired. Remote control and events go to temporary queues, whose
         # bindings are not stored, so they keep working.
         stored = self._broker.all_bindings(exchange) if is_task else self._broker.bindings(exchange)
@@ -116,13 +141,12 @@ class Channel(virtual.Channel):
     def basic_consume(
         self, queue: str, no_ack: bool, callback: Callable[[Any], None], consumer_tag: str, **options: Any
     ) -> None:
-        if queue not in self._temporary:
-            # This comes first, because it may reject the queue.
-            self._update_consumer([*self._active_queues, queue])
         super().basic_consume(queue, no_ack, callback, consumer_tag, **options)
         self._no_ack[queue] = no_ack
         if queue in self._temporary:
             self._listen(queue)
+        else:
+            self._update_consumer()
 
     def basic_cancel(self, consumer_tag: str) -> None:
         queue = self._tag_to_queue.get(consumer_tag)
@@ -131,15 +155,19 @@ class Channel(virtual.Channel):
             self._listeners.pop(queue).close()
             self._positions.pop(queue, None)
         elif self._consumer is not None:
-            self._update_consumer(self._active_queues)
+            self._update_consumer()
 
-    def _started_consumer(self) -> Consumer:
+    def _ensure_consumer(self) -> Consumer:
         if self._consumer is None:
-            self._consumer = Consumer(self._broker, self.qos.prefetch_count, self.connection.wake)
+            self._consumer = Consumer(
+                self._broker, self.qos.prefetch_count, self.connection.order, self.connection.wake
+            )
         return self._consumer
 
-    def _update_consumer(self, queues: list[str]) -> None:
-        self._started_consumer().set_queues(sorted(set(queues) - self._temporary))
+    def _update_consumer(self) -> None:
+        self.connection.wake()
+        queues = [queue for queue in dict.fromkeys(self._active_queues) if queue not in self._temporary]
+        self._ensure_consumer().set_queues(queues)
 
     def _listen(self, queue: str) -> None:
         if queue in self._listeners:
@@ -165,6 +193,8 @@ class Channel(virtual.Channel):
 
     def deliver_next(self) -> bool:
         """Passes one message to its consumer. Returns False if none has arrived."""
+        if self._consumer is not None:
+            self._consumer.start()
         for queue, listener in self._listeners.items():
             while (entry := listener.take()) is not None:
                 if (message := self._receive(queue, entry)) is not None:
@@ -174,6 +204,7 @@ class Channel(virtual.Channel):
             return False
         queue, message = taken
         if self._no_ack[queue]:
+            message["properties"]["delivery_info"]["no_ack"] = True
             self._settle(message["properties"]["delivery_tag"], "ack")
         self.connection._deliver(message, queue)
         return True
@@ -183,8 +214,8 @@ class Channel(virtual.Channel):
             for entry in self._broker.read(self._tags(queue), self._position(queue)):
                 if (message := self._receive(queue, entry)) is not None:
                     return message
-        elif claimed := self._started_consumer().claim([queue], 1, 0):
-            return claimed[0][1]
+        elif (message := self._ensure_consumer().get(queue)) is not None:
+            return message
         raise Empty
 
     def basic_get(self, queue: str, no_ack: bool = False, **options: Any) -> Any:
@@ -197,6 +228,19 @@ class Channel(virtual.Channel):
         super().basic_qos(prefetch_size, prefetch_count, apply_global)
         if self._consumer is not None:
             self._consumer.set_prefetch(prefetch_count)
+
+    def confirm_or_release(self, message: Any) -> bool:
+        """Whether the task in a delivered message may start now. If not, it goes back to its queue."""
+        has_no_lease = "temporary_queue" in message.delivery_info or "no_ack" in message.delivery_info
+        if has_no_lease or (self._consumer is not None and self._consumer.may_start(message.delivery_tag)):
+            return True
+        self._settle(message.delivery_tag, "release")
+        self.qos.ack(message.delivery_tag)
+        return False
+
+    def wait_for_acks(self) -> None:
+        if self._consumer is not None:
+            self._consumer.leases.wait_for_acks()
 
     def basic_ack(self, delivery_tag: str, multiple: bool = False) -> None:
         self._settle(delivery_tag, "ack")

@@ -6,28 +6,62 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
+from uuid import uuid4
 
 from synod._errors import Reason, SynodError, is_final
 from synod._job import WORKER_NAME
 from synod._retry import Backoff
 from synod._threads import logger
 from synod.celery._broker import MAX_JOBS, Broker, RawMessage, decode_message, queue_path
+from synod.celery._http import HttpClient
 from synod.celery._leases import Action, Lease, Leases
 
-#: A claim returns as soon as there is a job. It is never abandoned, because its jobs would then wait for their leases to
-#: expire. So this bounds the time to stop, and to notice a new queue.
+#: A claim returns as soon as there is a job. This bounds the time to stop, and to notice a new queue.
 _CLAIM_WAIT_MS = 1_000
-#: Maximum number of the log's queues in a claim.
-_MAX_SOURCES = 32
+
+
+class _Claims:
+    """One thread's claims. They share an id until it has leased jobs, so the next claim recovers a lost response."""
+
+    def __init__(self, http: HttpClient) -> None:
+        self._http, self._id = http, uuid4().hex
+        #: The log's queues in which a failed request may have leased jobs.
+        self._in_doubt: Sequence[str] = ()
+
+    def _send(self, sources: Sequence[str], **fields: Any) -> Any:
+        first, *others = sources
+        return self._http.attempt("POST", f"{queue_path(first)}/claim", queues=others, id=self._id, **fields)
+
+    def claim(self, sources: Sequence[str], count: int, wait_ms: int) -> Any:
+        if not set(sources).issuperset(self._in_doubt):
+            self.cancel()
+        try:
+            claimed = self._send(sources, max=count, wait_ms=wait_ms, worker=WORKER_NAME)
+        except SynodError as error:
+            if not is_final(error):
+                self._in_doubt = sources
+            raise
+        if claimed["id_used"]:
+            self._id, self._in_doubt = uuid4().hex, ()
+        return claimed
+
+    def cancel(self) -> None:
+        """Gives back the jobs of a lost response. If this fails too, their leases expire."""
+        if self._in_doubt:
+            with suppress(SynodError):
+                self._send(self._in_doubt, cancel="true")
+            self._id, self._in_doubt = uuid4().hex, ()
 
 
 class Consumer:
     """Claims jobs on a thread while the prefetch limit has room, and calls `wake` when `take` has something."""
 
-    def __init__(self, broker: Broker, prefetch: int, wake: Callable[[], None]) -> None:
-        self._broker, self._prefetch, self._wake = broker, prefetch, wake
-        self._leases = Leases(broker.http)
+    def __init__(self, broker: Broker, prefetch: int, order: str, wake: Callable[[], None]) -> None:
+        self._broker, self._prefetch, self._order, self._wake = broker, prefetch, order, wake
+        self.leases = Leases(broker.http)
+        self._prefetches, self._gets = _Claims(broker.http), _Claims(broker.http)
         self._changed = threading.Condition()
         self._queues: deque[str] = deque()
         self._inbox: deque[tuple[str, RawMessage]] = deque()
@@ -36,7 +70,11 @@ class Consumer:
         self._error: Exception | None = None
         self._is_closed = False
         self._thread = threading.Thread(target=self._run, name="synod-claims", daemon=True)
-        self._thread.start()
+
+    def start(self) -> None:
+        """Called at each wait for messages. An earlier claim would know only the first queue, and not the prefetch limit."""
+        if self._thread.ident is None:
+            self._thread.start()
 
     def set_prefetch(self, count: int) -> None:
         with self._changed:
@@ -44,12 +82,8 @@ class Consumer:
             self._changed.notify()
 
     def set_queues(self, queues: Sequence[str]) -> None:
-        if len(queues) * len(self._broker.steps) > _MAX_SOURCES:
-            raise ValueError(
-                f"a worker's queues times the priority_steps must be at most {_MAX_SOURCES}: use fewer steps"
-            )
         with self._changed:
-            self._queues = deque(queues)
+            self._queues = deque(sorted(queues) if self._order == "sorted" else queues)
             waiting, self._inbox = list(self._inbox), deque()
             self._accept(waiting)
             self._changed.notify()
@@ -65,35 +99,48 @@ class Consumer:
     def settle(self, delivery_tag: str, action: Action) -> None:
         with self._changed:
             if (lease := self._unsettled.pop(delivery_tag, None)) is not None:
-                self._leases.settle(lease, action)
+                self.leases.settle(lease, action)
                 self._changed.notify()
+
+    def may_start(self, delivery_tag: str) -> bool:
+        lease = self._unsettled.get(delivery_tag)
+        return lease is not None and self.leases.may_start(lease)
 
     def close(self) -> None:
         """Gives back all messages that are not acknowledged."""
         self._is_closed = True
         self.set_queues([])
-        self._thread.join()
+        if self._thread.ident is not None:
+            self._thread.join()
+        self._prefetches.cancel()
+        self._gets.cancel()
         # These may have started, so their next delivery must count as a redelivery.
         for delivery_tag in list(self._unsettled):
             self.settle(delivery_tag, "fail")
-        self._leases.close()
+        self.leases.close()
 
-    def claim(self, queues: Sequence[str], count: int, wait_ms: int) -> list[tuple[str, RawMessage]]:
+    def get(self, queue: str) -> RawMessage | None:
+        """Claims a message without waiting for one."""
+        claimed = self._claim(self._gets, [queue], 1, 0)
+        return claimed[0][1] if claimed else None
+
+    def _claim(self, claims: _Claims, queues: Sequence[str], count: int, wait_ms: int) -> list[tuple[str, RawMessage]]:
         """One attempt to lease messages: by priority, and then in the order of `queues`."""
         sources = {self._broker.queue_name(queue, step): queue for step in self._broker.steps for queue in queues}
-        first, *others = sources
-        parameters: dict[str, Any] = {"queues": others, "max": count, "wait_ms": wait_ms, "worker": WORKER_NAME}
-        claimed = self._broker.http.attempt("POST", f"{queue_path(first)}/claim", **parameters)
+        sent_at = time.monotonic()
+        claimed = claims.claim(list(sources), count, wait_ms)
         messages = []
         for job in claimed["jobs"]:
-            lease = Lease(claimed["queue"], job["receipt"], is_redelivery=job["attempt"] > 1)
+            leased_at = sent_at + claimed["waited_ms"] / 1_000
+            seconds, deadline = claimed["lease_ms"] / 1_000, leased_at + claimed["timeout_ms"] / 1_000
+            lease = Lease(claimed["queue"], job["receipt"], job["attempt"] > 1, seconds, leased_at, deadline)
             if (message := decode_message(job["entry"])) is None:
-                self._leases.settle(lease, "dead-letter")
+                self.leases.settle(lease, "dead-letter")
                 continue
             # The publisher's tag would be the same for each delivery, and in each queue.
             message["properties"]["delivery_tag"] = delivery_tag = f"{lease.queue}/{lease.receipt}"
             message["properties"]["delivery_info"]["redelivered"] = lease.is_redelivery
-            self._leases.add(lease, claimed["lease_ms"] / 1_000)
+            self.leases.add(lease)
             with self._changed:
                 self._unsettled[delivery_tag] = lease
             messages.append((sources[lease.queue], message))
@@ -113,8 +160,14 @@ class Consumer:
         return min(room, self._prefetch - len(self._unsettled)) if self._prefetch else room
 
     def _fill_inbox(self, queues: Sequence[str], count: int) -> None:
+        self._broker.declare_postponed()
+        queues = [queue for queue in queues if not self._broker.is_postponed(queue)]
+        # After an outage the settlements go first, or this worker would claim the tasks that it has just run.
+        if self.leases.is_cut_off or not queues:
+            time.sleep(0.1)
+            return
         try:
-            self._accept(self.claim(queues, count, _CLAIM_WAIT_MS))
+            self._accept(self._claim(self._prefetches, queues, count, _CLAIM_WAIT_MS))
         except SynodError as error:
             if error.reason is not Reason.NOT_FOUND:
                 raise
@@ -132,8 +185,8 @@ class Consumer:
                 if self._is_closed:
                     return
                 queues, count = list(self._queues), self._room()
-                # The queues take turns.
-                self._queues.rotate(-1)
+                if self._order == "round_robin":
+                    self._queues.rotate(-1)
             try:
                 self._fill_inbox(queues, count)
                 backoff.reset()

@@ -8,6 +8,7 @@ import socket
 import time
 from collections import defaultdict
 from contextlib import suppress
+from functools import cache
 from typing import Any
 
 from kombu.transport import virtual
@@ -15,13 +16,39 @@ from kombu.transport import virtual
 from synod import __version__, _validate
 from synod._endpoint import Target
 from synod._errors import SynodError
-from synod.celery._broker import MAX_JOBS, Broker
+from synod._threads import logger
+from synod.celery._broker import Broker
 from synod.celery._channel import Channel
-from synod.celery._http import HttpClient
+from synod.celery._http import HttpClient, is_in_task
 
 #: The positions of the temporary queues, by log and namespace. Celery may declare one on a connection of its pool, and
 #: consume it on another.
 _positions: dict[object, dict[str, int]] = defaultdict(dict)
+
+
+_OPTIONS = ("endpoint", "lease", "priority_steps", "queue_order_strategy", "socket", "timeout")
+#: kombu itself reads these, or copies them from a retry policy.
+_KOMBU_OPTIONS = (
+    "body_encoding",
+    "callback",
+    "connect_retries_timeout",
+    "errback",
+    "interval_max",
+    "interval_start",
+    "interval_step",
+    "max_retries",
+    "on_revive",
+    "retry_errors",
+)
+#: Seconds in which the log must respond to a new connection. Celery retries by its own settings.
+_CONNECT_TIMEOUT = 2
+#: Seconds after which deliveries yield to the event loop. In the solo pool, a delivery runs the whole task.
+_DELIVERY_TIME = 0.02
+
+
+@cache
+def _warn_once(option: str) -> None:
+    logger.warning("Synod ignores %r in broker_transport_options; its options are %s", option, ", ".join(_OPTIONS))
 
 
 class Transport(virtual.Transport):
@@ -54,15 +81,21 @@ class Transport(virtual.Transport):
                 "the URL is synod:// or synod:///NAMESPACE: set SYNOD_SOCKET or SYNOD_ENDPOINT for the address"
             )
         options, namespace = self.client.transport_options, (self.client.virtual_host or "").strip("/") or "celery"
+        for option in options.keys() - {*_OPTIONS, *_KOMBU_OPTIONS}:
+            _warn_once(option)
+        self.order = options.get("queue_order_strategy", "round_robin")
+        if self.order not in ("round_robin", "priority", "sorted"):
+            raise ValueError(f"queue_order_strategy must be round_robin, priority or sorted, not {self.order!r}")
         steps = _validate.indexes("priority_steps", options.get("priority_steps", [0, 3, 6, 9]))
         if not steps:
             raise ValueError("priority_steps must not be empty")
         target = Target(options.get("socket"), options.get("endpoint"))
-        http = HttpClient(target, _validate.seconds("timeout", options.get("timeout", 30)))
+        http = HttpClient(target, _validate.seconds("timeout", options.get("timeout", 5)))
         self.broker = Broker(http, namespace, steps, _validate.seconds("lease", options.get("lease", 30)))
         self.positions = _positions[target.location, namespace]
-        # Celery retries a connection by its own settings.
-        http.attempt("GET", "tail")
+        # A task must not fail here: its first request waits for the log.
+        if not is_in_task():
+            http.attempt("GET", "tail", timeout=_CONNECT_TIMEOUT)
         self._wakeups, self._waker = socket.socketpair()
         self._wakeups.setblocking(False)
         self._waker.setblocking(False)
@@ -114,7 +147,8 @@ class Transport(virtual.Transport):
 
     def _on_wakeup(self) -> None:
         self._clear_wakeups()
-        for _ in range(MAX_JOBS):
+        deadline = time.monotonic() + _DELIVERY_TIME
+        while time.monotonic() < deadline:
             if not self._deliver_next():
                 return
         # The loop also has to serve the pool and the timers.
