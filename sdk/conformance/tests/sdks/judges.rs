@@ -31,6 +31,14 @@ fn celery() {
 
 #[test]
 #[ignore = "suite: judges"]
+fn celery_faults() {
+    assert_succeeds(
+        Command::new(repository_root().join("sdk/python/judges/run")).args(["test_celery_faults.py", "-s"]),
+    );
+}
+
+#[test]
+#[ignore = "suite: judges"]
 fn celery_integration() {
     run("test_celery_integration.py");
 }
