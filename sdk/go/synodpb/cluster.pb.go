@@ -738,9 +738,12 @@ type StatusResponse struct {
 	// The id of the leader, if this member has no working link to it. `leader` may be unset then. It is ready all the same.
 	UnreachableLeader *uint64 `protobuf:"fixed64,41,opt,name=unreachable_leader,json=unreachableLeader,proto3,oneof" json:"unreachable_leader,omitempty"`
 	// Whether it lags so far that it rejects writes with BEHIND. It is ready all the same.
-	Behind        bool `protobuf:"varint,42,opt,name=behind,proto3" json:"behind,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Behind bool `protobuf:"varint,42,opt,name=behind,proto3" json:"behind,omitempty"`
+	// The retention rules that the client may see. A grant without `allConsumers` gets the rule for all other streams, and those
+	// for types and categories that have the grant's name, alone or before a dot.
+	RetentionRules []*RetentionRule `protobuf:"bytes,43,rep,name=retention_rules,json=retentionRules,proto3" json:"retention_rules,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -1002,6 +1005,13 @@ func (x *StatusResponse) GetBehind() bool {
 		return x.Behind
 	}
 	return false
+}
+
+func (x *StatusResponse) GetRetentionRules() []*RetentionRule {
+	if x != nil {
+		return x.RetentionRules
+	}
+	return nil
 }
 
 // The sealed part of the log and what is removed from it, as far as a member has applied the log.
@@ -2718,7 +2728,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x18\n" +
 	"\aretired\x18\x04 \x01(\bR\aretired\"\x0f\n" +
-	"\rStatusRequest\"\x83\n" +
+	"\rStatusRequest\"\xc5\n" +
 	"\n" +
 	"\x0eStatusResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
@@ -2756,7 +2766,8 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x06damage\x18\x1e \x01(\tR\x06damage\x121\n" +
 	"\ahistory\x18\x1f \x01(\v2\x17.synod.v1.HistoryStatusR\ahistory\x122\n" +
 	"\x12unreachable_leader\x18) \x01(\x06H\x01R\x11unreachableLeader\x88\x01\x01\x12\x16\n" +
-	"\x06behind\x18* \x01(\bR\x06behindB\t\n" +
+	"\x06behind\x18* \x01(\bR\x06behind\x12@\n" +
+	"\x0fretention_rules\x18+ \x03(\v2\x17.synod.v1.RetentionRuleR\x0eretentionRulesB\t\n" +
 	"\a_leaderB\x15\n" +
 	"\x13_unreachable_leaderJ\x04\b(\x10)\"\xfc\x03\n" +
 	"\rHistoryStatus\x12\x14\n" +
@@ -3013,37 +3024,38 @@ var file_synod_v1_cluster_proto_depIdxs = []int32{
 	21, // 10: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
 	17, // 11: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
 	10, // 12: synod.v1.StatusResponse.history:type_name -> synod.v1.HistoryStatus
-	15, // 13: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
-	13, // 14: synod.v1.HistoryStatus.purge:type_name -> synod.v1.PurgeStatus
-	12, // 15: synod.v1.HistoryStatus.missing_files:type_name -> synod.v1.MissingFile
-	11, // 16: synod.v1.HistoryStatus.tiering:type_name -> synod.v1.TieringStatus
-	12, // 17: synod.v1.TieringStatus.damaged_files:type_name -> synod.v1.MissingFile
-	14, // 18: synod.v1.PurgeStatus.copies:type_name -> synod.v1.CopyStatus
-	16, // 19: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
-	2,  // 20: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
-	3,  // 21: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
-	5,  // 22: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
-	19, // 23: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
-	22, // 24: synod.v1.Settings.election:type_name -> synod.v1.Election
-	23, // 25: synod.v1.Settings.reads:type_name -> synod.v1.Reads
-	24, // 26: synod.v1.Settings.limits:type_name -> synod.v1.Limits
-	25, // 27: synod.v1.Settings.retention:type_name -> synod.v1.Retention
-	1,  // 28: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
-	30, // 29: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
-	0,  // 30: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
-	8,  // 31: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
-	18, // 32: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
-	26, // 33: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
-	28, // 34: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
-	9,  // 35: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
-	20, // 36: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
-	27, // 37: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
-	29, // 38: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
-	35, // [35:39] is the sub-list for method output_type
-	31, // [31:35] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	16, // 13: synod.v1.StatusResponse.retention_rules:type_name -> synod.v1.RetentionRule
+	15, // 14: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
+	13, // 15: synod.v1.HistoryStatus.purge:type_name -> synod.v1.PurgeStatus
+	12, // 16: synod.v1.HistoryStatus.missing_files:type_name -> synod.v1.MissingFile
+	11, // 17: synod.v1.HistoryStatus.tiering:type_name -> synod.v1.TieringStatus
+	12, // 18: synod.v1.TieringStatus.damaged_files:type_name -> synod.v1.MissingFile
+	14, // 19: synod.v1.PurgeStatus.copies:type_name -> synod.v1.CopyStatus
+	16, // 20: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
+	2,  // 21: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
+	3,  // 22: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
+	5,  // 23: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
+	19, // 24: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
+	22, // 25: synod.v1.Settings.election:type_name -> synod.v1.Election
+	23, // 26: synod.v1.Settings.reads:type_name -> synod.v1.Reads
+	24, // 27: synod.v1.Settings.limits:type_name -> synod.v1.Limits
+	25, // 28: synod.v1.Settings.retention:type_name -> synod.v1.Retention
+	1,  // 29: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
+	30, // 30: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
+	0,  // 31: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
+	8,  // 32: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
+	18, // 33: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
+	26, // 34: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
+	28, // 35: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
+	9,  // 36: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
+	20, // 37: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
+	27, // 38: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
+	29, // 39: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
+	36, // [36:40] is the sub-list for method output_type
+	32, // [32:36] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_cluster_proto_init() }

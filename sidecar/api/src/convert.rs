@@ -166,6 +166,7 @@ pub(crate) fn status_to_proto(
         access_version: shared.access().version(),
         demoted: shared.handle().summary().demotion.is_some(),
         history: None,
+        retention_rules: Vec::new(),
         damage: describe_damage(&status.damaged, shared.handle().tag_index().state().unreadable_entry()),
     }
 }

@@ -51,7 +51,23 @@ pub(crate) async fn status(shared: &Shared) -> Result<StatusResponse> {
         status.reason = duplicate;
     }
     status.history = retention_status::status(shared).await?;
+    if let Some(policy) = status.history.as_ref().and_then(|history| history.policy.as_ref()) {
+        status.retention_rules.clone_from(&policy.rules);
+    }
     Ok(status)
+}
+
+/// Removes the types and categories that are not named after a grant, as `shop` and `shop.mail` are after `shop`.
+fn retain_own_rules(rules: &mut Vec<v1::RetentionRule>, grant: &str) {
+    let is_own =
+        |name: &str| name.strip_prefix(grant).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
+    rules.retain_mut(|rule| {
+        if rule.types.is_empty() {
+            return rule.category.as_deref().is_none_or(is_own);
+        }
+        rule.types.retain(|name| is_own(name));
+        !rule.types.is_empty()
+    });
 }
 
 pub(crate) async fn history(shared: &Shared) -> Result<HistoryResponse> {
@@ -105,10 +121,13 @@ impl RoleWatcher {
 impl Service {
     pub(crate) async fn status(&self, context: &RequestContext, _: StatusRequest) -> Result<StatusResponse> {
         let mut status = status(&self.shared).await?;
-        // It names the categories and the consumers of other grants.
-        status
-            .history
-            .take_if(|_| context.remote.as_ref().is_some_and(|remote| !remote.principal.grant.all_consumers));
+        if let Some(remote) = &context.remote
+            && !remote.principal.grant.all_consumers
+        {
+            // It names the categories and the consumers of other grants.
+            status.history = None;
+            retain_own_rules(&mut status.retention_rules, &remote.principal.grant.name);
+        }
         Ok(status)
     }
 

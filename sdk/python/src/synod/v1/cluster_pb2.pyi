@@ -132,7 +132,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("member", "name", "incarnation", "state", "cluster_id", "genesis_digest", "role", "promised", "leader", "leader_ballot", "fencing_epoch", "trim_through", "chosen_through", "durable_through", "applied_slot", "last_index", "configuration", "configuration_in_force", "peers", "removed", "ready", "reason", "version", "settings", "lease", "reads_under_lease", "disk", "access_version", "demoted", "damage", "history", "unreachable_leader", "behind")
+    __slots__ = ("member", "name", "incarnation", "state", "cluster_id", "genesis_digest", "role", "promised", "leader", "leader_ballot", "fencing_epoch", "trim_through", "chosen_through", "durable_through", "applied_slot", "last_index", "configuration", "configuration_in_force", "peers", "removed", "ready", "reason", "version", "settings", "lease", "reads_under_lease", "disk", "access_version", "demoted", "damage", "history", "unreachable_leader", "behind", "retention_rules")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
@@ -166,6 +166,7 @@ class StatusResponse(_message.Message):
     HISTORY_FIELD_NUMBER: _ClassVar[int]
     UNREACHABLE_LEADER_FIELD_NUMBER: _ClassVar[int]
     BEHIND_FIELD_NUMBER: _ClassVar[int]
+    RETENTION_RULES_FIELD_NUMBER: _ClassVar[int]
     member: int
     name: str
     incarnation: int
@@ -199,7 +200,8 @@ class StatusResponse(_message.Message):
     history: HistoryStatus
     unreachable_leader: int
     behind: bool
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: bool = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ..., unreachable_leader: _Optional[int] = ..., behind: bool = ...) -> None: ...
+    retention_rules: _containers.RepeatedCompositeFieldContainer[RetentionRule]
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: bool = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ..., unreachable_leader: _Optional[int] = ..., behind: bool = ..., retention_rules: _Optional[_Iterable[_Union[RetentionRule, _Mapping]]] = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
     __slots__ = ("files", "bytes", "sealed_through", "compacted_through", "removed_through", "policy", "grace_left_ms", "purge", "missing_files", "tiering", "streams_exceed_retention")
