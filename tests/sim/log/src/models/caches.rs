@@ -171,7 +171,12 @@ impl CacheModel {
             step.after.is_remembered_state_current(&append)
         });
         if is_current != Some(true) {
-            let is_remote = model.streams.state(tag).first().is_some_and(|index| step.log.is_remote(*index));
+            // The search reads nothing from object storage. It begins at the state, or at hidden entries before that.
+            let first = model.streams.state(tag).first().copied().unwrap_or_default();
+            let mut oldest = model
+                .stored_after(Index(0))
+                .filter(|record| record.index <= first && record.is_in_stream(tag));
+            let is_remote = oldest.any(|record| step.log.is_remote(record.index));
             let has_new_rules = !step.after.history().is_token_current(state.token);
             let has_reason = state.is_changed
                 || is_remote
