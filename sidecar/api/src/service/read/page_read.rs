@@ -144,7 +144,11 @@ impl PageRead {
             } else {
                 self.selection.set_feed(position.feed(&handle.applied_history().read().history), false);
             }
-        } else if self.is_state && self.selection.mode == Mode::Default {
+        } else if self.is_state
+            && self.selection.mode == Mode::Default
+            && self.direction == Direction::Forward
+        {
+            // A backward read may want only the last entries. It fails if it reaches the removed ones.
             truncation::check_read(handle, &self.selection.query, Purpose::Load)?;
         }
         loop {
