@@ -324,7 +324,8 @@ fn a_seek_keeps_the_timers_that_a_marker_hides_from_the_scan() {
     assert_eq!(workers.drain(&dead()), [1, 2]);
     workers.seek(1);
     assert_eq!(workers.drain(&Settlement::Ack), [2]);
-    assert_eq!(workers.outcome(1), Some(JobOutcome::Cancelled));
+    assert_eq!(workers.outcome(1), Some(JobOutcome::Dead));
+    assert!(queue(&workers.log).was_cancelled(Index(1)));
 }
 
 #[test]
