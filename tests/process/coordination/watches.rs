@@ -54,7 +54,9 @@ async fn prefix_watch_gets_short_lived_holders_and_expiries() {
     for name in ["s/", "s/a", "s/a", "s/b"] {
         let LockEvent::Acquired(holder) = next(&mut events).await else { panic!("{name} has not arrived") };
         assert_eq!(holder.name, name);
-        assert_eq!(next(&mut events).await, LockEvent::Ended(holder));
+        let LockEvent::Ended(ended) = next(&mut events).await else { panic!("{name} has not ended") };
+        // A renewal may have raised the TTL since the arrival.
+        assert_eq!((ended.name, ended.token, ended.holder), (holder.name, holder.token, holder.holder));
     }
     assert_invalid(client.locks_with_prefix("\n", Linearizable).await, "`prefix`");
 }
