@@ -1065,6 +1065,10 @@ spec:
                           nullable: true
                           pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
                           type: string
+                        truncate:
+                          description: 'Puts the category under the default retention; without a category, all streams that have no other rule. Edit: delayed by the grace period.'
+                          nullable: true
+                          type: boolean
                         types:
                           description: 'It governs the entries of these types, whatever their streams. Edit: delayed by the grace period.'
                           items:
@@ -1077,11 +1081,13 @@ spec:
                       type: object
                       x-kubernetes-validations:
                       - message: give either types or a category
-                        rule: has(self.types) != has(self.category)
-                      - message: give exactly one of maxAge, maxIdle, keepLast and keep
-                        rule: '[has(self.maxAge), has(self.maxIdle), has(self.keepLast), has(self.keep)].exists_one(given, given)'
+                        rule: 'has(self.types) ? !has(self.category) : has(self.category) || has(self.truncate)'
+                      - message: give exactly one of maxAge, maxIdle, keepLast, keep and truncate
+                        rule: '[has(self.maxAge), has(self.maxIdle), has(self.keepLast), has(self.keep), has(self.truncate) && self.truncate].exists_one(given, given)'
                       - message: 'maxIdle and keepLast apply to streams: give a category, not types'
                         rule: has(self.category) || !(has(self.maxIdle) || has(self.keepLast))
+                      - message: 'truncate applies to streams: give a category, not types'
+                        rule: '!(has(self.types) && has(self.truncate))'
                     maxItems: 256
                     type: array
                 type: object
@@ -2451,6 +2457,9 @@ spec:
                     description: No member's volume has what the tombstones up to this index have deleted. `leftoverPVCs` may.
                     format: int64
                     type: integer
+                  streamsExceedRetention:
+                    description: Whether streams without a rule keep the log from meeting the default retention.
+                    type: boolean
                   uncleanCopies:
                     description: The copies outside the members' volumes that may have deleted entries, each with what it waits for.
                     items:

@@ -382,11 +382,10 @@ async fn the_last_entries_of_a_trimmed_log_are_printed() {
     let (begins, ends) = (index(last.lines().next().unwrap()), index(last.lines().last().unwrap()));
     assert!(begins >= first && ends % 1_000 == 0, "{first} {begins} {ends}");
     assert_eq!(index(run_at_socket(socket, &["read"]).lines().last().unwrap()), ends);
-    for command in [&["read", "--from", "1", "-o", "json"][..], &["read", "--stream", "a:1", "-o", "json"]] {
-        let (code, error) = exit_code_and_error(start(socket, command));
-        assert_eq!((code, &error["reason"]), (Some(1), &"COMPACTED".into()), "{error}");
-        assert!(error["first_index"].as_u64().unwrap() >= first, "{error}");
-    }
+    assert_eq!(run_at_socket(socket, &["read", "--stream", "a:1"]), "");
+    let (code, error) = exit_code_and_error(start(socket, &["read", "--from", "1", "-o", "json"]));
+    assert_eq!((code, &error["reason"]), (Some(1), &"COMPACTED".into()), "{error}");
+    assert!(error["first_index"].as_u64().unwrap() >= first, "{error}");
     let (_, error) = exit_code_and_error(start(socket, &["read", "--to=9999999", "-o", "json"]));
     assert_eq!((&error["reason"], &error["tail"]), (&"BEYOND_TAIL".into(), &ends.into()));
 }

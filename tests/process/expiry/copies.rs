@@ -36,7 +36,7 @@ async fn watch_loses_a_row_however_it_expires() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn projection_is_redacted_until_the_purge_and_then_rebuilt() {
+async fn projection_is_redacted_and_rebuilt_only_if_it_has_missed_a_tombstone() {
     let log = Log::start("").await;
     log.append("address", &["order:4", "user:17"]).await;
     let mut models =
@@ -45,8 +45,9 @@ async fn projection_is_redacted_until_the_purge_and_then_rebuilt() {
         model.catch_up(&log.client, query.clone()).await.unwrap();
     }
     log.client.stream("user:17").erase(None).await.unwrap();
-    for resets in [0, 1] {
-        for (mut model, query) in models.clone() {
+    // The purge drops the tombstone, which only the reader of a type gets.
+    for resets in [[0, 0], [0, 1]] {
+        for ((mut model, query), resets) in models.clone().into_iter().zip(resets) {
             model.catch_up(&log.client, query.clone()).await.unwrap();
             assert_eq!((model.entries[&1].redacted, model.resets), (true, resets), "{query:?}");
         }
@@ -114,6 +115,9 @@ async fn read_of_a_state_never_ends_early_because_of_a_deletion() {
             log.purge().await;
         }
         let rest = entries.try_collect::<Vec<_>>().await.map(|rest| rest.len());
-        assert_eq!(rest.unwrap_err().reason, Reason::Compacted);
+        assert_eq!(
+            rest.map_err(|error| error.reason),
+            if is_purged { Err(Reason::Compacted) } else { Ok(1_499) }
+        );
     }
 }

@@ -14,8 +14,8 @@ use std::process::Output;
 use std::time::Duration;
 use synod_client::testing::{Cluster, ClusterOptions};
 use synod_client::{
-    AppendOptions, Client, Consistency, Entry, NewEntry, Position, Query, ReadOptions, Reason, RequestError,
-    Start, SubscribeOptions, Until,
+    AppendOptions, Client, Consistency, Entry, NewEntry, Position, Query, ReadOptions, Reason, Start,
+    SubscribeOptions, Until,
 };
 
 const HOUR: Duration = Duration::from_hours(1);

@@ -58,7 +58,11 @@ pub(crate) async fn set_retention(cluster: &Cluster, retention: Value) {
 pub(crate) fn truncate_streams(member: &Member) {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "{rules: [{truncate: true}], gracePeriod: 0s}").unwrap();
-    let output = member.admin(&["retention", "set", file.path().to_str().unwrap(), "--yes"]);
+    let output = crate::common::binary()
+        .args(["admin", "retention", "set", "--yes", "--data-dir"])
+        .args([&member.data_dir, file.path()])
+        .output()
+        .unwrap();
     assert!(output.status.success(), "{output:?}");
 }
 

@@ -33,7 +33,7 @@ const CASES: &[Case<'static>] = &[
     ("/v1/entries/stream?time=2026-12-01T09:30:00Z&from=1", &[], 400, "INVALID"),
     ("/v1/entries/stream?from=tail", &[], 400, "INVALID"),
     ("/v1/entries/stream?until=now", &[], 400, "INVALID"),
-    ("/v1/entries/stream?from=1&consumer=a", &[], 400, "INVALID"),
+    ("/v1/entries/stream?from=1&now=true", &[], 400, "INVALID"),
     ("/v1/entries/stream?consumer=a", &[], 404, "NOT_FOUND/CONSUMER"),
     ("/v1/entries/stream", &["-H", "Last-Event-ID: x"], 400, "INVALID"),
     ("/v1/entries/stream", &["-H", "Last-Event-ID: 18446744073709551615"], 400, "INVALID"),

@@ -21,8 +21,9 @@ async fn pages_of_a_stream_restart_only_if_it_has_ended() {
     assert_eq!(get(&continuation).await["entries"][0]["index"], 2);
     curl_ok(socket, "/v1/streams/cart:1", &DELETE).await;
     curl_ok(socket, "/v1/streams/cart:1", &["-d", "new"]).await;
-    for _ in 0..2 {
-        for query in [&continuation, "from=2"] {
+    assert_eq!(get(&continuation).await["entries"][0]["text"], "old", "all pages show one state");
+    for queries in [&["from=2"][..], &["from=2", &continuation]] {
+        for query in queries {
             let stale = curl(socket, &format!("/v1/streams/cart:1?{query}"), &[]).await;
             assert_eq!(
                 (stale.reason(), &stale.body["can_reload"]),

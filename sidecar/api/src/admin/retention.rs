@@ -12,6 +12,7 @@ use synod_log::history::{AcceptedLoss, HistoryFile, HistoryOperation, Range};
 use synod_log::retention::{Count, Policy};
 use synod_log::settings::{Retention, Settings};
 use synod_log::state_machine::SystemState;
+use synod_log::types::retention::SELECTORS;
 use synod_log::value::{LogEntry, Operation};
 use synod_log::{Index, retention};
 use synod_member::failure::{self, Result, ensure_active};
@@ -20,6 +21,7 @@ use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::{Page, with_view};
 use synod_member::replica::shared::Shared;
 use synod_member::transport::Context;
+use synod_net::access::is_category;
 use synod_net::runtime::blocking::run_blocking;
 use synod_net::runtime::clock;
 use synod_paxos::{ClusterId, Consistency, Rejection};
@@ -218,19 +220,25 @@ pub(super) async fn accept_loss(
     if categories.is_empty() && types.is_empty() && !lost_files {
         return Err(failure::invalid("name the loss to accept: a category, a type, or the lost files"));
     }
-    let floors = read_state(shared, deadline, |state| state.history().removals.floors.clone()).await?;
-    for (kind, names, rows) in
-        [("category", &mut categories, &floors.categories), ("type", &mut types, &floors.types)]
-    {
+    for names in [&mut categories, &mut types] {
         names.sort_unstable();
         names.dedup();
-        if let Some(name) = names.iter().find(|name| rows.get(*name).is_none_or(|floor| floor.rule.is_none()))
-        {
-            return Err(failure::invalid(format!(
-                "the {kind} {name:?} has no retention rule, so the default retention would go on removing its entries: add the \
-                 rule first"
-            )));
-        }
+    }
+    if categories.len() > SELECTORS || !categories.iter().all(|name| is_category(name)) {
+        return Err(failure::invalid("give at most 256 categories, each the part of a tag before its colon"));
+    }
+    let floors = read_state(shared, deadline, |state| state.history().removals.floors.clone()).await?;
+    if let Some(name) = categories.iter().find(|name| floors.is_truncated(&format!("{name}:"))) {
+        return Err(failure::invalid(format!(
+            "a retention rule still truncates the category {name:?}: change that rule first"
+        )));
+    }
+    if let Some(name) =
+        types.iter().find(|name| floors.types.get(*name).is_none_or(|floor| floor.rule.is_none()))
+    {
+        return Err(failure::invalid(format!(
+            "the type {name:?} has no retention rule, so the default retention would go on removing its entries: add the rule first"
+        )));
     }
     propose(shared, HistoryOperation::AcceptLoss(AcceptedLoss { categories, types, lost_files }), deadline)
         .await

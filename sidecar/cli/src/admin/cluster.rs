@@ -71,7 +71,7 @@ pub(crate) enum Command {
 pub(crate) struct AcceptLoss {
     #[command(flatten)]
     data_dir: DataDir,
-    /// What the default retention removed before this category had a rule; may be repeated.
+    /// What the default retention removed while a rule truncated this category; may be repeated.
     #[arg(long = "category", value_name = "NAME", group = "losses")]
     categories: Vec<String>,
     /// What the default retention removed before this type had a rule; may be repeated.

@@ -86,13 +86,13 @@ impl Moment {
     /// Whether the query's rules are unchanged, and files have dropped nothing that only a later floor hides.
     fn has_same_predicate(&self, history: &History, query: &Query, after: Index, hasher: TermHasher) -> bool {
         let (gaps, names) = (&history.removals.gaps, Footprint::of(query, hasher));
-        let is_overtaken = |name: TermHash| {
+        let is_overtaken = |(name, floor): (TermHash, &Floor)| {
             let needed_after = self.floor(name).max(after);
-            gaps.table.get(name).below_floor > needed_after
+            // The gap may be from a former floor of this name, which was discarded.
+            gaps.table.get(name).below_floor.min(floor.index) > needed_after
                 && !gaps.of_items_after(&names, needed_after).is_empty()
         };
-        let is_any_overtaken =
-            floors_of(&history.removals.floors, query, hasher).any(|(name, _)| is_overtaken(name));
+        let is_any_overtaken = floors_of(&history.removals.floors, query, hasher).any(is_overtaken);
         !is_any_overtaken && Moment::new(history, query, self.index, hasher).rules == self.rules
     }
 

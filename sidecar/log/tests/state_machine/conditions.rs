@@ -2,6 +2,8 @@
 
 use super::*;
 use synod_log::query::{Query, QueryItem};
+use synod_log::retention::{Policy, Rule};
+use synod_log::value::HistoryOperation;
 use synod_log::value::IndexCheck;
 
 pub(super) fn query(tags: &[&str]) -> Query {
@@ -54,8 +56,11 @@ pub(super) fn run(state: &mut SystemState, append: Append) -> Result<Reply, Appl
     command(state, Operation::Append(append)).0
 }
 
-/// Adds a snapshot point and trims to it. Returns whether the trim took effect.
+/// Truncates all streams, adds a snapshot point and trims to it. Returns whether the trim took effect.
 pub(super) fn trim_all(state: &mut SystemState) -> bool {
+    let policy =
+        Policy { rules: vec![Rule::TRUNCATE_OTHERS], grace_period: Default::default(), ..Policy::default() };
+    command(state, HistoryOperation::SetPolicy(policy).into()).0.unwrap();
     let through = state.applied().next();
     state.apply(through, &Value::SnapshotPoint.encode()).unwrap();
     matches!(state.apply(through.next(), &Value::Trim { through }.encode()), Ok(Effect::Trim(_)))

@@ -39,7 +39,7 @@ fn every_term_of_a_name_depends_on_the_key() {
     }
     let distinct = std::collections::BTreeSet::from_iter(&terms);
     // Only the term that all tombstones have is repeated.
-    assert_eq!((terms.len(), distinct.len()), (20, 19));
+    assert_eq!((terms.len(), distinct.len()), (22, 21));
 }
 
 #[test]
@@ -61,9 +61,7 @@ fn grant_at_its_share_of_deletions_starts_a_purge_that_frees_it() {
     assert_eq!(delete(&mut state, "other", 1), Ok(()));
 
     // With the entries trimmed, the purge has nothing left to do. It began before the last deletion.
-    choose(&mut state, &Value::SnapshotPoint);
-    let through = state.applied();
-    choose(&mut state, &Value::Trim { through });
+    assert!(super::conditions::trim_all(&mut state));
     assert_eq!(
         Vec::from_iter(state.deletion_shares().pending().map(|(grant, count)| (grant.as_str(), count))),
         [("other", 1)]

@@ -360,6 +360,7 @@ fn a_running_job_counts_against_max_leased_after_the_log_starts_behind_it() {
 /// A queue that runs one job at a time, and whose first job was cancelled while it ran.
 fn with_a_cancelled_running_job() -> Workers {
     let mut workers = Workers::new(|config| config.max_leased = 1);
+    workers.log.apply(keep_forever("unused")).unwrap();
     workers.enqueue("a:1", 1);
     assert_eq!(workers.claim(1).len(), 1);
     let cancel = QueueAction::Jobs { action: JobAction::Cancel, indexes: vec![Index(1)], generation: 0 };
