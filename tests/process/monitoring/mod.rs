@@ -13,7 +13,7 @@ use live::{Prometheus, dashboard, document, get, metrics_in, programs, root};
 use synod_client::AppendOptions;
 
 /// Largest number of alerts: more are not read.
-const MAX_ALERTS: usize = 25;
+const MAX_ALERTS: usize = 26;
 const ALERT_TESTS: [&str; 2] =
     ["tests/process/monitoring/alerts.yaml", "tests/process/monitoring/slow_alerts.yaml"];
 
