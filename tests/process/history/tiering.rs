@@ -208,10 +208,13 @@ async fn outage_uses_no_attempt_of_a_job() {
     evict(&cluster).await;
     std::fs::write(hang_file(member), "").unwrap();
     complete(&client, &first).await.unwrap();
+    let lease = Duration::from_secs(8);
+    queue.update(None, QueueOptions { lease: Some(lease), ..QueueOptions::default() }).await.unwrap();
     let outage = async {
         let leased = || async { queue.get(Consistency::Linearizable).await.unwrap().leased };
         until("the job is leased", || async { (leased().await == 1).then_some(()).ok_or(()) }).await;
-        until("it is released", || async { (leased().await == 0).then_some(()).ok_or(()) }).await;
+        // The outage outlasts the lease, which each retry of the claim restarts.
+        tokio::time::sleep(lease * 5 / 4).await;
         std::fs::remove_file(hang_file(member)).unwrap();
     };
     let (job, ()) = tokio::join!(claim_one(&queue), outage);
