@@ -42,7 +42,7 @@ const NOT_SHARED: [&str; 8] = [
     // They bound one request.
     "BATCH_ENTRIES CONDITIONS HEADERS REQUEST_HEADERS TAGS REQUEST_TAGS QUERY_ITEMS QUERY_TERMS PAGE_CANDIDATES",
     "SCAN_GROUPS SCAN_MATCHES JOBS_PER_REQUEST JOB_TIMEOUT QUEUE_DELAY QUEUE_LEASE LOCK_TTL CONSUMER_EXPIRY",
-    "CLAIM_QUEUES SCAN_GROUP_MATCHES",
+    "CLAIM_QUEUES SCAN_GROUP_MATCHES LOCK_FIRST_TTL REQUIRED_QUEUES",
     // It forgets its oldest rows, and a watch that needs them lists the locks again.
     "LOCK_CHANGES",
     // They bound one object, which belongs to one grant.
@@ -50,7 +50,7 @@ const NOT_SHARED: [&str; 8] = [
     // Only administrators add rows.
     "GRANTS DISMISSED_SUCCESSORS MEMBERS ALPHA CONFIGURATIONS FORMER_RULES FLOORS",
     // The log evicts, merges or thins out the rows, and rejects no request.
-    "CONFLICT_WINDOW SNAPSHOT_POINTS HISTORY_FILES TIMELINE_POINTS GAP_NAMES",
+    "CONFLICT_WINDOW SNAPSHOT_POINTS HISTORY_FILES TIMELINE_POINTS GAP_NAMES USED_CLAIMS DELETED_QUERIES",
     // No log gets near it.
     "COUNTER",
 ];

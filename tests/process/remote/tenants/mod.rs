@@ -49,7 +49,6 @@ impl Lab {
         };
         let lab =
             Lab { secured: SecuredCluster::start_prepared(count, 0, grants, prepare).await, _mounts: mounts };
-        crate::history::truncate_streams(&lab.members()[0]);
         // Recent keys hold back retention for the length of the window, whoever has sent them.
         let settings = ["settings", "--retain-bytes=1MiB", "--session-rows=64", "--deduplication-window=0s"];
         let output = lab.members()[0].admin(&settings);
