@@ -263,9 +263,6 @@ func (c *Client) firstPage(ctx context.Context, set readOptions) (*page, uint64,
 		request.From = set.start.index
 	}
 	fromFirst := request.From == 0 && !set.reverse
-	if fromFirst {
-		request.From = 1
-	}
 	for {
 		if set.state && !set.reverse && request.From > 1 {
 			// Unlike a load, this read skips the earlier entries, so their changes do not concern it.
@@ -284,7 +281,7 @@ func (c *Client) firstPage(ctx context.Context, set readOptions) (*page, uint64,
 		} else if set.reverse && (request.From == 0 || request.From > page.GetLastIndex()) {
 			return page, page.GetLastIndex(), nil
 		}
-		return page, request.From, err
+		return page, max(request.From, 1), err
 	}
 }
 

@@ -81,7 +81,8 @@ async function* entries(
     }
     let page: ReadResponse;
     try {
-      const read = { from: next, limit: limit === Infinity ? 0 : limit, reverse, retainedOnly, consistency };
+      const start = isFirstPage && from === undefined && next === 1 ? 0 : next;
+      const read = { from: start, limit: limit === Infinity ? 0 : limit, reverse, retainedOnly, consistency };
       const request: ReadRequest = { ...read, mode, position, query: query ? encodeQuery(query) : null };
       page = await channel.request("Log/Read", request, options);
     } catch (error) {

@@ -136,7 +136,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let (advances, query) = (!prints || options.auto_advance, options.filter.query());
     let wake_after = if advances && query.is_some() { refresh.min(SKIP_INTERVAL) } else { refresh };
     // A new consumer starts with the entries that remain, and holds them from then on.
-    let start = if registered.created { Start::First } else { Start::Consumer(name.to_owned()) };
+    let start = Start::Consumer(name.to_owned());
     let subscription = client.subscribe_with(start, subscribe_options);
     let mut batches = subscription.await.map_err(explain)?.ready_chunks(size);
     // A signal is handled between two runs of the command, so that none is left behind. Printing can block, and just ends.

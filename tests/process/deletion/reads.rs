@@ -89,17 +89,19 @@ async fn only_reads_of_truncated_streams_are_compacted() {
     assert!(error.reason == Reason::Invalid && error.to_string().contains("rule"), "{error:?}");
     assert_eq!(indexes(read(&client, matching(Query::types(["paid"]))).await), [1]);
     let by_type = || matching(Query::types(["paid", "said"]));
-    assert_eq!(read(&client, by_type()).await.unwrap_err().reason, Reason::Compacted);
+    assert_eq!(client.read(1, by_type()).try_next().await.unwrap_err().reason, Reason::Compacted);
     assert_eq!(indexes(read(&client, ReadOptions { retained_only: true, ..by_type() }).await), [1]);
     let mut orders = client.stream("order:1").subscribe(Start::First).await.unwrap();
     assert_eq!(tokio::time::timeout(TIMEOUT, orders.recv()).await.unwrap().unwrap().unwrap().index, 1);
     client.stream("order:2").append("new", 0).await.unwrap();
 
-    // A reader without a start never skips what a rule has kept.
-    assert_eq!(
-        client.read(None, ReadOptions::default()).try_next().await.unwrap_err().reason,
-        Reason::Compacted
-    );
+    // A reader without a start never skips what a stream has kept.
+    for options in [ReadOptions::default(), by_type()] {
+        assert_eq!(client.read(None, options).try_next().await.unwrap().unwrap().index, 1);
+    }
+    client.consumers().register("new").await.unwrap();
+    let mut consumed = client.subscribe(Start::Consumer("new".into())).await.unwrap();
+    assert_eq!(consumed.recv().await.unwrap().unwrap().index, 1);
     let first = async |query| {
         client
             .subscribe_with(Start::First, SubscribeOptions { query, ..Default::default() })
@@ -109,6 +111,7 @@ async fn only_reads_of_truncated_streams_are_compacted() {
             .map(Option::unwrap)
     };
     assert_eq!(first(None).await.unwrap().index, 1);
-    let error: RequestError = first(by_type().query).await.unwrap_err();
+    assert_eq!(first(by_type().query).await.unwrap().index, 1);
+    let error: RequestError = first(Some(Query::category("chat"))).await.unwrap_err();
     assert_eq!((error.reason, error.first_index), (Reason::Compacted, None));
 }

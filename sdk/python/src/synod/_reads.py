@@ -241,7 +241,7 @@ class _Reader:
         due, fresh = start or 1, consistency_of(self.consistency, self.connection)
         while True:
             try:
-                page = self._page(due, limit, consistency=fresh)
+                page = self._page(0 if start is None and due == 1 else due, limit, consistency=fresh)
                 break
             except CompactedError as error:
                 if start is not None or error.first_index <= due:

@@ -413,7 +413,9 @@ impl Source for ForwardReader {
                 self.position = tail(&self.pager.channel, self.pager.timeout, consistency).await?.position;
             }
             let position = self.position.clone();
-            let request = ReadRequest { from, limit, consistency, position, ..ReadRequest::default() };
+            // 0 asks for all retained entries, also those that streams keep among truncated ones.
+            let start = if self.page.next.is_none() && from == 1 { 0 } else { from };
+            let request = ReadRequest { from: start, limit, consistency, position, ..ReadRequest::default() };
             let mut read = match self.pager.fetch(request).await {
                 // Where the retained entries begin depends on the query, so only the read itself can tell.
                 Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. })

@@ -84,7 +84,8 @@ impl PageRead {
         };
         let selection = Selection::requested(remote, query, Mode::new(mode, retained_only)?)?;
         let position = Position::parse(shared, &position, || Some(selection.query_hash))?;
-        let is_browsing = !has_state && matches!(mode, ReadMode::Unspecified | ReadMode::Events);
+        let is_browsing =
+            !selection.names_streams && matches!(mode, ReadMode::Unspecified | ReadMode::Events);
         let starts_at_first = is_browsing && from == 0 && position.is_none() && !reverse;
         let from = match (from, &position) {
             (_, Some(position)) => position.start(from, reverse)?,

@@ -50,6 +50,8 @@ pub(crate) struct Selection {
     pub(crate) query: Query,
     /// Of the query as it was requested, before a grant narrowed it.
     pub(super) query_hash: QueryHash,
+    /// Whether that query names a stream or a category.
+    pub(super) names_streams: bool,
     terms: OnceLock<TermQuery>,
     footprint: OnceLock<Footprint>,
     pub(super) mode: Mode,
@@ -74,6 +76,7 @@ impl Selection {
             has_notices: false,
             feed: None,
             query_hash: QueryHash::default(),
+            names_streams: true,
             grant,
         }
     }
@@ -85,13 +88,19 @@ impl Selection {
     /// Validates and authorizes a request.
     pub(crate) fn requested(remote: Option<&Remote>, mut query: v1::Query, mode: Mode) -> Result<Selection> {
         let query_hash = QueryHash::of(&query);
+        let names_streams =
+            query.items.iter().any(|item| !item.tags.is_empty() || !item.categories.is_empty());
         if let Some(remote) = remote {
             if mode == Mode::Raw {
                 remote.principal.require("raw read", Some(Permission::Raw))?;
             }
             remote.scope_query("read", &mut query)?;
         }
-        Ok(Selection { query_hash, ..Selection::new(remote, convert::query(Some(query))?, mode) })
+        Ok(Selection {
+            query_hash,
+            names_streams,
+            ..Selection::new(remote, convert::query(Some(query))?, mode)
+        })
     }
 
     /// The query's hashes, with those of its tombstones. A subscription may begin before the log has its hash function; until
@@ -132,14 +141,14 @@ impl Selection {
         if !has_loss && !self.would_skip_kept(view) {
             return first;
         }
-        // With a query, `check_start` rejects this index. That is better than the rest of a stream without its beginning.
-        if let Some(feed) = self.feed.as_mut().filter(|_| self.query.matches_all()) {
+        // For streams, `check_start` rejects this index. That is better than the rest of a stream without its beginning.
+        if let Some(feed) = self.feed.as_mut().filter(|_| !self.names_streams) {
             feed.token.accepted = first.previous();
         }
         Index(1)
     }
 
-    /// Whether rules may have kept entries before the first index at which this reader can start.
+    /// Whether rules or streams may have kept entries before the first index at which this reader can start.
     fn would_skip_kept(&self, view: &ReadView) -> bool {
         let may_have_earlier = view.history.manifest.empty_through().next() < self.first_in(view);
         self.mode == Mode::Default && view.history.removals.gaps.has_kept_by_rule && may_have_earlier

@@ -116,6 +116,15 @@ fn start_at_consumer(view: &ReadView, selection: &mut Selection, done: Index) ->
         let seen = selection.possible_gap(view, done.next()).unwrap_or(done);
         selection.set_feed(ResumeToken { seen, ..token }, false);
     }
+    // A new consumer begins among the entries that streams and rules have kept. If the default retention had overtaken it since, it
+    // would not be intact.
+    let accepted = selection.first_in(view).previous();
+    let may_accept = selection.mode == Mode::Default && !view.history.has_only_default_retention();
+    if let Some(feed) =
+        selection.feed.as_mut().filter(|_| may_accept && done >= view.history.manifest.min_reader_position())
+    {
+        feed.token.accepted = accepted;
+    }
     done.next()
 }
 
