@@ -26,7 +26,7 @@ async function addWorkers(dev, { consumer = "billing", queue = "fulfilment", err
   const path = `/v1/queues/${encodeURIComponent(queue)}`;
   await dev.call("PUT", `/v1/consumers/${encodeURIComponent(consumer)}?index=150`);
   await dev.call("PUT", "/v1/consumers/search-index?index=400&expiry_ms=3600000");
-  await dev.call("PUT", `${path}?types=order-placed&config.lease_ms=600000`);
+  await dev.call("PUT", `${path}?after=0&types=order-placed&config.lease_ms=600000`);
   await dev.call("PUT", `${path.replace("queues", "schedules")}?config.cron=0+0+1+1+*&config.time_zone=Europe/Berlin&config.entry.type=report`);
   const { lock } = await dev.call("POST", `${path.replace("queues", "locks")}/acquire?holder=pod-1`);
   await dev.call("POST", `${path.replace("queues", "locks")}/renew?token=${lock.token}&ttl_ms=600000`);
@@ -164,7 +164,10 @@ test("entries are tailed, paged, filtered and found, each at its own URL", async
 });
 
 test("an open page follows the ends of the log as it grows and is trimmed", async (t) => {
-  const dev = await startDev(t, 1);
+  const dev = await startDev(t, 1, (dir) => {
+    writeFileSync(join(dir, "rules"), "{rules: [{truncate: true}], gracePeriod: 0s}");
+    return ["--retention", join(dir, "rules")];
+  });
   const page = await open(t, dev.url.replace("/#", "/entries?at=35#"));
   const visit = (parameters) => page.goto(new URL(`/entries?${parameters}`, dev.url).href);
   await expectText(page, ".empty strong", "The log is empty");
