@@ -241,6 +241,20 @@ def test_the_lost_response_of_a_claim_costs_no_attempt(broker, monkeypatch, is_r
     assert channel.basic_get("celery").delivery_info["redelivered"] is False
 
 
+def test_the_default_retry_policy_outlasts_a_restart(broker, synod_log, monkeypatch):
+    note.apply_async(["before"], connection=broker)
+    attempt, restarted_at = HttpClient.attempt, time.monotonic() + 5
+
+    def refuse_until_restarted(*arguments, **parameters):
+        if time.monotonic() < restarted_at:
+            raise synod.SynodError(synod.Reason.TRANSPORT, "refused")
+        return attempt(*arguments, **parameters)
+
+    monkeypatch.setattr(HttpClient, "attempt", refuse_until_restarted)
+    note.apply_async(["during"], connection=broker)
+    assert synod_log.queue("celery/celery/0").get().backlog == 2
+
+
 def test_a_callback_is_stored_once_after_a_long_outage(synod_cluster, synod_log, broker):
     note.apply_async(["first"], link=note.si("connects"), connection=broker)
     with worker("--concurrency=1", "--logfile=log"):

@@ -15,7 +15,7 @@ from kombu.transport import virtual
 
 from synod import __version__, _validate
 from synod._endpoint import Target
-from synod._errors import SynodError
+from synod._errors import SynodError, is_retryable
 from synod._threads import logger
 from synod.celery._broker import Broker
 from synod.celery._channel import Channel
@@ -40,8 +40,9 @@ _KOMBU_OPTIONS = (
     "on_revive",
     "retry_errors",
 )
-#: Seconds in which the log must respond to a new connection. Celery retries by its own settings.
-_CONNECT_TIMEOUT = 2
+#: Seconds in which the log must respond to a new connection. Celery's default retry policy connects four times
+#: with hardly a pause, so this is what lets `delay` outlast the restart of a sidecar.
+_CONNECT_TIMEOUT = 2.5
 #: Seconds after which deliveries yield to the event loop. In the solo pool, a delivery runs the whole task.
 _DELIVERY_TIME = 0.02
 
@@ -49,6 +50,18 @@ _DELIVERY_TIME = 0.02
 @cache
 def _warn_once(option: str) -> None:
     logger.warning("Synod ignores %r in broker_transport_options; its options are %s", option, ", ".join(_OPTIONS))
+
+
+def _wait_for_log(http: HttpClient) -> None:
+    deadline = time.monotonic() + _CONNECT_TIMEOUT
+    while True:
+        try:
+            http.attempt("GET", "tail", timeout=_CONNECT_TIMEOUT)
+            return
+        except SynodError as error:
+            if not is_retryable(error) or time.monotonic() >= deadline:
+                raise
+        time.sleep(0.2)
 
 
 class Transport(virtual.Transport):
@@ -95,7 +108,7 @@ class Transport(virtual.Transport):
         self.positions = _positions[target.location, namespace]
         # A task must not fail here: its first request waits for the log.
         if not is_in_task():
-            http.attempt("GET", "tail", timeout=_CONNECT_TIMEOUT)
+            _wait_for_log(http)
         self._wakeups, self._waker = socket.socketpair()
         self._wakeups.setblocking(False)
         self._waker.setblocking(False)
