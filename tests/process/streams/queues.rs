@@ -266,4 +266,14 @@ async fn a_claim_gets_the_same_jobs_at_every_member_and_from_any_queue_of_its_se
     assert!(queue.ack(&[&lost.jobs[0].receipt]).await.unwrap().is_empty());
     let late = claim(&cluster.members[1]).await;
     assert!(late.id_used && late.jobs.is_empty());
+
+    // A cancellation skips the queues that do not exist.
+    let mut queues = QueuesClient::new(synod_client::wire::channel(&cluster.members[0].socket).unwrap());
+    let request =
+        |id: &str| ClaimRequest { queues: vec!["jobs".into()], id: id.into(), ..Default::default() };
+    let leased = queues.claim(request("cancelled")).await.unwrap().into_inner();
+    let names = vec!["deleted".into(), "jobs".into()];
+    queues.claim(ClaimRequest { queues: names, cancel: true, ..request("cancelled") }).await.unwrap();
+    let released = queues.claim(request("next")).await.unwrap().into_inner();
+    assert_eq!(released.jobs[0].entry, leased.jobs[0].entry);
 }

@@ -482,6 +482,17 @@ fn claim_id(context: &RequestContext, id: &str) -> Result<Option<ClaimId>> {
 }
 
 impl Service {
+    /// Any queue that still exists can cancel the claim, in whichever queue its jobs are. Fails if none exists.
+    async fn cancel_claim(&self, context: &RequestContext, names: &[String], id: ClaimId) -> Result<()> {
+        for name in names {
+            match self.act_on_queue(context, name, QueueAction::CancelClaim(id)).await {
+                Err(failure) if failure.reason() == Reason::NotFound => {}
+                result => return result.map(drop),
+            }
+        }
+        Err(unknown_queue(&names[0]))
+    }
+
     pub(crate) async fn claim(
         &self,
         context: &RequestContext,
@@ -492,7 +503,7 @@ impl Service {
         let id = claim_id(context, &id)?;
         if cancel {
             let id = id.ok_or_else(|| failure::invalid("`cancel` needs the `id` of the claim"))?;
-            self.act_on_queue(context, &names[0], QueueAction::CancelClaim(id)).await?;
+            self.cancel_claim(context, &names, id).await?;
             return Ok(ClaimResponse { id_used: true, ..ClaimResponse::default() });
         }
         let wait = config::duration("wait", wait)?.unwrap_or_default();
