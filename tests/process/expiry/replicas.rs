@@ -55,6 +55,7 @@ async fn only_removals_within_its_query_concern_a_replica() {
     assert!(error.to_string().contains("a query"), "{error}");
 
     let replica = Replica::start_with(log.client.clone(), Counter(0), options()).await.unwrap();
+    assert!(!log.client.checkpoints().named("counter").list().await.unwrap().is_empty());
     assert_eq!(replica.propose(NewEntry::new("").event_type("add")).await.unwrap(), 1);
     assert!(replica.propose("no type").await.unwrap_err().to_string().contains("does not match"));
     // Its checkpoints pass the entries of others, although no command follows them.

@@ -90,7 +90,8 @@ impl Default for ReplicaOptions {
 ///
 /// It starts from the newest checkpoint and applies every entry after it. The replica beside the leader saves
 /// checkpoints, so that the log can be trimmed. In a log without one, it first saves its initial state at index 0, so that
-/// retention trims nothing before there is a real one.
+/// retention trims nothing before there is a real one. If entries outside its query were removed already, the start applies the
+/// commands up to there, and saves that state.
 ///
 /// ```no_run
 /// use synod_client::{Client, Entry, machine::{ApplyError, Machine, Replica}};
@@ -284,9 +285,13 @@ impl<M: Machine> Replica<M> {
         let newest = watch::channel(checkpoint).0;
         let applier = tasks::apply(log.clone(), shared.clone(), newest.clone(), entries);
         tokio::spawn(ended.clone().run_until_cancelled_owned(applier));
+        let guard = ended.clone().drop_guard();
+        if shared.query.is_some() && checkpoint == 0 {
+            newest.send_replace(Box::pin(tasks::protect_commands(&shared)).await?);
+        }
         let saver = tasks::save(log.clone(), shared.clone(), newest, options);
-        tokio::spawn(ended.clone().run_until_cancelled_owned(saver));
-        Ok(Replica { log, shared, started_at, tasks: Arc::new(ended.drop_guard()) })
+        tokio::spawn(ended.run_until_cancelled_owned(saver));
+        Ok(Replica { log, shared, started_at, tasks: Arc::new(guard) })
     }
 
     /// Sets the timeout of proposals and queries. Default: the client's. Other clones keep theirs.

@@ -58,14 +58,39 @@ async fn ensure_checkpoint<M: Machine>(shared: &Shared<M>) -> Result<Option<u64>
     }
     match save_now(shared).await {
         Ok(index) => Ok(Some(index)),
-        Err(ReplicaError::Request(error))
-            if matches!(error.reason, Reason::PermissionDenied | Reason::Compacted) =>
-        {
+        // The subscription fails if a command is missing. Otherwise `protect_commands` saves a later state.
+        Err(ReplicaError::Request(error)) if error.reason == Reason::Compacted => {
+            Ok(newest_index(shared).await?)
+        }
+        Err(ReplicaError::Request(error)) if error.reason == Reason::PermissionDenied => {
             tracing::warn!(%error, "the log has no checkpoint, so retention may trim entries that replicas need");
             // Another replica may have saved one meanwhile. If not, the subscription shows whether any command is missing.
             Ok(newest_index(shared).await?)
         }
         Err(error) => Err(error),
+    }
+}
+
+/// Returns the index of the newest checkpoint once there is one; 0 if the grant may not save any. The log accepts no checkpoint
+/// before its last removal, so a new replica with a query has to get past that first. [`apply`] must be running.
+pub(super) async fn protect_commands<M: Machine>(shared: &Shared<M>) -> Result<u64, ReplicaError> {
+    let mut removed = 0;
+    loop {
+        // This request also ends the wait if the log becomes unreachable.
+        if let Some(index) = newest_index(shared).await? {
+            return Ok(index);
+        }
+        match tokio::time::timeout(IDLE_INTERVAL, shared.wait_until_applied(removed)).await {
+            Ok(reached) => reached?,
+            Err(_) => continue,
+        }
+        match save_now(shared).await {
+            Err(ReplicaError::Request(error)) if error.reason == Reason::Compacted => {
+                removed = error.first_index.ok_or(error)?.saturating_sub(1);
+            }
+            Err(ReplicaError::Request(error)) if error.reason == Reason::PermissionDenied => return Ok(0),
+            saved => return saved,
+        }
     }
 }
 
