@@ -12,6 +12,7 @@ import pytest
 from support import DAY, HOUR, age_until, eventually, free_port, wait_for_purge
 
 from synod import Aggregate, CompactedError, Condition, NewEntry, Query, SynodError
+from synod.machine import Machine, Replica
 from synod.testing import Cluster
 
 COUNT = Aggregate(0, lambda count, _: count + 1)
@@ -362,3 +363,32 @@ def test_the_default_retention_leaves_streams_and_tables_alone(synod_cluster, lo
     with table.watch() as watch:
         assert watch.next().rows == table.list() == [table.get("a")]
     assert table.get("b") is None
+
+
+class Tickets(Machine):
+    last = 0
+
+    def apply(self, _entry):
+        self.last += 1
+        return self.last
+
+    def snapshot(self):
+        return str(self.last).encode()
+
+    def restore(self, state):
+        self.last = int(state)
+
+
+@retention(maxAge="7d")
+@pytest.mark.parametrize("earlier", [0, 1])
+def test_a_replica_that_first_starts_after_a_removal_has_a_checkpoint(synod_cluster, log, earlier):
+    if earlier:
+        log.append("", type="take", tags=["desk:1"])
+    click = log.append("", type="click").first_index
+    synod_cluster.advance_time(10 * DAY)
+    age_until(synod_cluster, lambda: len(list(log.read(retained_only=True))) == earlier)
+    for ticket in (1, 2):
+        with Replica(log, Tickets(), query=Query(types=["take"]), checkpoint_name="tickets") as replica:
+            assert [checkpoint.index for checkpoint in log.checkpoints.named("tickets").list()] == [click]
+            assert replica.propose("", type="take") == earlier + ticket
+        synod_cluster.advance_time(10 * DAY)

@@ -221,9 +221,37 @@ func (r *Replica[R]) ensureCheckpoint(ctx context.Context) (bool, error) {
 	if listed, err = r.client.Checkpoints(ctx, r.set.name, synod.Linearizable); err != nil || len(listed) > 0 {
 		return err == nil, err
 	}
-	// The subscription shows whether a command is missing.
-	slog.Warn("synod: the log has no checkpoint, so retention may trim entries that replicas need", "error", rejection)
+	// The subscription fails if a command is missing. Otherwise protectCommands saves a later state.
 	return false, nil
+}
+
+// protectCommands returns once there is a checkpoint, or the grant may not save any. The log accepts none before its last
+// removal, so a new replica with a query has to get past that first.
+func (r *Replica[R]) protectCommands(ctx context.Context) error {
+	var removed uint64
+	for r.stopped() == nil {
+		// This request also ends the wait if the log becomes unreachable, or ctx ends.
+		if listed, err := r.client.Checkpoints(ctx, r.set.name, synod.Linearizable); err != nil || len(listed) > 0 {
+			return err
+		}
+		wait, cancel := context.WithTimeout(ctx, idleInterval)
+		isReached := r.wait(wait, removed) == nil
+		cancel()
+		if !isReached {
+			continue
+		}
+		_, err := r.Checkpoint(ctx)
+		failure, ok := errors.AsType[*synod.Error](err)
+		switch {
+		case ok && failure.FirstIndex > 0:
+			removed = failure.FirstIndex - 1
+		case ok && failure.Checkpoint > 0, errors.Is(err, synod.ErrPermissionDenied):
+			return nil
+		default:
+			return err
+		}
+	}
+	return r.stopped()
 }
 
 // restore replaces the state by the newest checkpoint, unless the replica has applied later entries.

@@ -130,6 +130,7 @@ type Replica[R any] struct {
 // Start restores the newest checkpoint, and returns without waiting for the entries after it. If the log has no
 // checkpoint, it first saves the machine's state as the initial one, at index 0, so that retention trims no entry that the
 // state needs. That state must be the same at every replica. A used machine can be started again on the same log.
+// If entries outside its query were removed already, it applies the commands up to there, and saves that state instead.
 //
 // The context bounds only this call. The client must stay open, and may be used for other requests. After an error
 // nothing is left running.
@@ -159,6 +160,12 @@ func Start[R any](ctx context.Context, client *synod.Client, machine Machine[R],
 		others.Wait()
 		close(r.done)
 	}()
+	if r.set.query != nil && r.saved.Load() == 0 {
+		if err := r.protectCommands(ctx); err != nil {
+			_ = r.Close()
+			return nil, err
+		}
+	}
 	return r, nil
 }
 

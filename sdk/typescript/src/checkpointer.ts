@@ -36,7 +36,9 @@ export async function ensureCheckpoint(
     await checkpoints.save(index, snapshot(), options);
   } catch (error) {
     if (hasReason(error, "CONFLICT", "CHECKPOINT")) return true;
-    if (!hasReason(error, "COMPACTED") && !hasReason(error, "PERMISSION_DENIED")) throw error;
+    // The subscription fails if a command is missing. Otherwise the replica saves a later state before its start ends.
+    if (hasReason(error, "COMPACTED")) return await exists();
+    if (!hasReason(error, "PERMISSION_DENIED")) throw error;
     warn(`the log has no checkpoint, so retention may trim entries that replicas need: ${messageOf(error)}`);
     // Another replica may have saved one in the meantime. If not, the subscription shows whether a command is missing.
     return await exists();

@@ -177,6 +177,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
    * Restores the newest checkpoint and resolves; the entries after it are applied in the background. If the log has no checkpoint,
    * it first saves the machine's state as the initial one, at index 0, so that retention cannot trim entries that the state needs.
    * That state must be the same at every replica. A used machine can be started again on the same log.
+   * If entries outside its query were removed already, it applies the commands up to there, and saves that state instead.
    *
    * Fails with `COMPACTED` if the log was trimmed without a checkpoint, and with MachineFailedError if the machine fails.
    */
@@ -204,6 +205,14 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     replica.#startedFrom = replica.#applied;
     const tasks = [replica.#follow(subscription), replica.#checkpointer.run(checkpointInterval)];
     replica.#tasks = Promise.all(tasks.map((task) => task.catch((error: unknown) => replica.#fail(error))));
+    if (query && replica.#checkpointer.newest === 0) {
+      try {
+        await replica.#protectCommands({ timeout, signal });
+      } catch (error) {
+        await replica.close();
+        throw error;
+      }
+    }
     return replica;
   }
 
@@ -363,6 +372,30 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
 
   #ensureCheckpoint(options: RequestOptions): Promise<boolean> {
     return ensureCheckpoint(this.#checkpoints, this.#applied, () => takeSnapshot(this.#machine, this.#applied), options);
+  }
+
+  /**
+   * Resolves once there is a checkpoint, or the grant may not save any. The log accepts none before its last removal, so a new
+   * replica with a query has to get past that first.
+   */
+  async #protectCommands(options: RequestOptions): Promise<void> {
+    const signals = [options.signal, this.#stop.signal];
+    let removed = 0;
+    // The request also ends the wait if the log becomes unreachable.
+    while ((await this.#checkpoints.list(options)).length === 0) {
+      if (!(await this.#waitUntilApplied(removed, now() + IDLE_INTERVAL, signals))) continue;
+      throwIfAborted(signals);
+      const index = this.#applied;
+      try {
+        await this.#checkpoints.save(index, takeSnapshot(this.#machine, index), options);
+        this.#checkpointer.observe(index);
+        return;
+      } catch (error) {
+        if (error instanceof CompactedError) removed = error.firstIndex - 1;
+        else if (hasReason(error, "CONFLICT", "CHECKPOINT") || hasReason(error, "PERMISSION_DENIED")) return;
+        else throw error;
+      }
+    }
   }
 
   /** Continues from the machine's position if it has one and the log has the later entries, or else from a checkpoint. */

@@ -129,7 +129,8 @@ class Replica(Generic[M]):
     each need their own `checkpoint_name`: see `synod.Checkpoints.named`.
 
     With `query`, only its matches are commands: other entries, and their removal, do not concern the replica. It needs a
-    `checkpoint_name`, and all replicas of that name must have the same query.
+    `checkpoint_name`, and all replicas of that name must have the same query. If the name is new and other entries
+    were removed already, the constructor applies the commands up to there, and saves that state.
 
     A machine that stores its state passes `position`: the log id, and the last entry that it has applied. The replica
     continues after that entry, and restores a checkpoint only if the log no longer has the later ones. The constructor
@@ -397,6 +398,8 @@ class Replica(Generic[M]):
             with self._scope.entered():
                 entries = self._resume_from_position(timeout) or self._restore_and_subscribe(timeout)
                 self._spawn(partial(self._follow, entries))
+                if self._query is not None and self._checkpoint == 0:
+                    self._protect_commands(timeout)
                 if self._every is not None or self._interval is not None:
                     self._spawn(partial(self._watch, self._log.watch_role(timeout=timeout)))
                     self._spawn(self._save_checkpoints)
@@ -464,17 +467,36 @@ class Replica(Generic[M]):
                 self._call("restore", index, fetched[1])
                 self._applied = self._checkpoint = index
 
-    def _save_first_checkpoint(self, timeout: float | None) -> None:
-        """The log is not trimmed past its newest checkpoint, but without any, retention alone decides."""
+    def _save_first_checkpoint(self, timeout: float | None) -> int | None:
+        """The log is not trimmed past its newest checkpoint, but without any, retention alone decides. If the state is
+        too old to be saved, returns the index that it has to reach."""
         with self._using_machine(self._scope):
-            state = bytes(self._call("snapshot", self._applied))
+            index = self._applied
+            state = bytes(self._call("snapshot", index))
         try:
-            self._checkpoint = self._checkpoints.save(self._applied, state, timeout=timeout).index
+            self._checkpoint = self._checkpoints.save(index, state, timeout=timeout).index
+        except CompactedError as error:
+            return error.first_index - 1
         except SynodError as error:
-            if error.reason in (Reason.PERMISSION_DENIED, Reason.COMPACTED):
+            if error.reason is Reason.PERMISSION_DENIED:
                 logger.warning("the log has no checkpoint, so retention may trim needed entries: %s", error)
             elif (error.reason, error.resource) != (Reason.CONFLICT, Resource.CHECKPOINT):
                 raise
+        return None
+
+    def _protect_commands(self, timeout: float) -> None:
+        """Returns once there is a checkpoint, or the grant may not save any. The log accepts none before its last
+        removal, so a new replica with a query has to get past that first."""
+
+        def reaches(index: int) -> bool:
+            with self._changed:
+                return self._wait_for(self._scope, lambda: self._applied >= index, time.monotonic() + _IDLE_INTERVAL)
+
+        removed: int | None = 0
+        # The request also ends the wait if the log becomes unreachable.
+        while removed is not None and not self._checkpoints.list(timeout=timeout):
+            if reaches(removed):
+                removed = self._save_first_checkpoint(timeout)
 
     def _next_command(self, entries: Subscription) -> Entry | None:
         """While it waits, the position passes other entries, so that checkpoints do not hold those for ever."""
