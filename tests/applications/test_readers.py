@@ -168,6 +168,25 @@ def test_a_snapshot_outlasts_the_erasure_of_another_customer(synod_cluster, log,
     assert mine.decide(COUNT, lambda _: ["paid"], snapshot=marked).snapshot.state == 100
 
 
+@retention({"types": ["mail"], "maxAge": "1d"})
+def test_a_projection_learns_of_the_redaction_of_an_entry_that_has_expired_since(synod_cluster, log):
+    log.append("1", type="mail", tags=["order:1", "user:1"])
+    log.stream("order:1").append("2")
+    (model := Total()).catch_up(log, ORDERS)
+    log.stream("user:1").delete(erase=True)
+    wait_for_purge(synod_cluster)
+    age_until(synod_cluster, lambda: not list(log.read(query=Query(types=["mail"]))))
+    assert (model.catch_up(log, ORDERS), [list(tags) for tags in model.redacted]) == (3, [["order:1"]])
+
+
+def test_a_rebuild_gets_no_stream_that_was_deleted_before_it(log):
+    log.stream("order:1").append("1")
+    log.stream("order:2").append("2")
+    assert Total().catch_up(log, ORDERS) == 3
+    log.stream("order:1").delete()
+    assert Total().catch_up(log, ORDERS) == 2
+
+
 def test_the_snapshot_of_a_remembered_stream_is_valid(log):
     stream = log.stream("order:1")
     snapshot = [stream.decide(COUNT, lambda _: ["x"]) for _ in range(3)][-1].snapshot

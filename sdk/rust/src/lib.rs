@@ -276,6 +276,7 @@ impl Client {
     }
 
     /// Whether the log has taken over from `former` by switchovers, so that the indexes of that log are valid.
+    #[cfg(feature = "machine")]
     async fn continues(&self, former: &str) -> Result<bool, RequestError> {
         let send =
             |request| async { ClusterClient::new(self.channels.requests.clone()).server_info(request).await };

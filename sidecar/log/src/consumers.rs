@@ -246,9 +246,10 @@ impl Consumers {
         };
         self.renew(name, context.now);
         if matches!(operation, ConsumerOperation::Seek { .. }) {
-            self.registered_at
-                .entry(name.into())
-                .and_modify(|index| *index = context.purging_through.max(*index));
+            // A consumer that starts over builds a new copy, which needs nothing that is deleted by now.
+            let starts_over = index == Index(0) && self.positions.get(name) > Some(&index);
+            let accepted = if starts_over { context.last_index } else { context.purging_through };
+            self.registered_at.entry(name.into()).and_modify(|index| *index = accepted.max(*index));
             self.overrun.remove(name);
         }
         if let ConsumerOperation::Lease { expiry, .. } = operation {

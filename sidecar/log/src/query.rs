@@ -130,6 +130,25 @@ impl Query {
         has_any_stream || self.items.iter().any(|item| item.covers(stream))
     }
 
+    /// What stands for an entry that a redaction marker reports, if it has left the log since and may have matched. It has the
+    /// marker's stream, and its type if the query names that.
+    pub fn redacted_stand_in(
+        &self,
+        marker: &Entry,
+        event_type: TermHash,
+        hasher: TermHasher,
+    ) -> Option<Entry> {
+        let stream = marker.redacted_stream()?;
+        let mut items = self.items.iter().filter(|item| item.tags.is_empty() || item.covers(stream));
+        let named =
+            items.clone().flat_map(|item| &item.types).find(|name| hasher.event_type(name) == event_type);
+        if named.is_none() && !self.matches_all() && !items.any(|item| item.types.is_empty()) {
+            return None;
+        }
+        let entry = Entry::default().with_tags(named.map_or("", String::as_str), &[stream.into()]).ok()?;
+        Some(entry.redacted(marker.redacted_by()))
+    }
+
     /// Whether the entry is a deletion that may remove or redact a match. An erasure reaches the entries of any stream.
     pub fn may_be_changed_by(&self, entry: &Entry) -> bool {
         match entry.system_kind() {

@@ -72,6 +72,8 @@ async fn a_load_and_a_version_are_exact() {
         [4, 5]
     );
     // However the reader continues, it cannot join the old stream and the new one.
+    let (old, position) = read_all(&mut log, ReadRequest { position, ..load("a:1") }).await;
+    assert_eq!(old, [2], "all pages show one state");
     for rest in [ReadRequest { position, ..load("a:1") }, ReadRequest { from: 2, ..load("a:1") }] {
         let reset = failure(log.read(rest).await);
         assert_eq!((reset.reason(), reset.can_reload), (Reason::Compacted, Some(true)));

@@ -37,7 +37,7 @@ pub struct DeletionPage {
     budget: usize,
     redacted: Vec<Index>,
     /// The redacted entries of each stream, and the last of their erasures.
-    redacted_streams: BTreeMap<String, (Vec<Index>, Index)>,
+    redacted_streams: BTreeMap<String, (Vec<(Index, TermHash)>, Index)>,
     /// The entries that are gone. A queue may have records for them that its grant no longer matches.
     gone: BTreeSet<Index>,
     /// For each queue of the scan, its jobs to cancel. One that a marker has withdrawn already is `None`.
@@ -167,7 +167,7 @@ impl DeletionScan {
             let remaining = source.view(index, after).unwrap_or_default();
             for tag in remaining.tags() {
                 let (entries, erasure) = page.redacted_streams.entry(tag.into()).or_default();
-                entries.push(index);
+                entries.push((index, source.hasher().event_type(remaining.type_bytes())));
                 *erasure = tombstone;
             }
             page.budget = page.budget.saturating_sub(remaining.tags().count());

@@ -72,20 +72,27 @@ impl Entry {
         Ok(Entry::default().with_tags("", &[tag.into()])?.with_system_kind(marker))
     }
 
-    /// Returns the marker that reports these redacted entries of a stream. `erasure` is the last of their erasures.
-    pub fn redaction_marker(tag: &str, erasure: Index, entries: &[Index]) -> Entry {
+    /// Returns the marker that reports these redacted entries of a stream, each with the term of its type. `erasure`
+    /// is the last of their erasures.
+    pub fn redaction_marker(tag: &str, erasure: Index, entries: &[(Index, TermHash)]) -> Entry {
         let mut marker =
             Entry::default().with_system_kind(SystemEntryKind::Redaction).with_index(REDACTED_BY, erasure);
-        let listed = Vec::from_iter(entries.iter().flat_map(|index| index.0.to_le_bytes()));
+        let listed = Vec::from_iter(
+            entries.iter().flat_map(|(index, term)| [index.0, term.0]).flat_map(u64::to_le_bytes),
+        );
         marker.fields =
             marker.fields.with(REDACTED_STREAM, Some(tag.as_bytes())).with(REDACTED_ENTRIES, Some(&listed));
         marker
     }
 
-    /// The entries that it reports, if this is a redaction marker.
-    pub fn redacted_entries(&self) -> impl Iterator<Item = Index> {
+    /// The entries that it reports, with the terms of their types, if this is a redaction marker.
+    pub fn redacted_entries(&self) -> impl Iterator<Item = (Index, TermHash)> {
         let (listed, _) = self.fields.find(REDACTED_ENTRIES).unwrap_or_default().as_chunks();
-        listed.iter().map(|bytes| Index(u64::from_le_bytes(*bytes)))
+        listed
+            .as_chunks()
+            .0
+            .iter()
+            .map(|[index, term]| (Index(u64::from_le_bytes(*index)), TermHash(u64::from_le_bytes(*term))))
     }
 
     /// The erasure that has redacted this entry, or the last one that this marker reports; 0 if there is none.

@@ -4,8 +4,8 @@
 //! any stream of a category raises its watermark. So before a reader gets an error, its own entries are examined:
 //!
 //! - A tombstone outlives the entries of its stream. While an entry is stored, no later tombstone of that stream was dropped.
-//! - A redacted entry records its erasure. The erasure's tombstone leads to it at first, then a redaction marker, and after the purge
-//!   a term of the entry itself.
+//! - A redacted entry records its erasure. The erasure's tombstone leads to it at first, and then a redaction marker. The marker
+//!   of a stream that can expire is dropped in the end, and a term of the purged entry takes its place.
 
 use super::source::{Source, first_matches, page_of_matches};
 use super::state_filter::StreamIndex;
@@ -102,7 +102,17 @@ impl<S: Source> Redactions<'_, S> {
             return Ok(true);
         }
         let dropped = removals.gaps.dropped_markers(&Footprint::of(query, source.hasher()), true, None);
-        Ok(dropped.redaction_marker > since && self.exist_purged()?)
+        Ok(dropped.redaction_marker > since && self.may_exist_without_marker()?)
+    }
+
+    /// Whether there may be one whose marker was dropped. If it has expired by its type as well, it has left no evidence.
+    pub(super) fn may_exist_without_marker(&self) -> Result<bool, S::Error> {
+        let names = Footprint::of(self.query, self.source.hasher());
+        let gaps = self.source.history().removals.gaps.of_items_after(&names, Index(0));
+        let has_only_types = self.query.items.iter().any(|item| item.tags.is_empty());
+        let may_be_gone =
+            gaps.iter().any(|gap| gap.hole > Index(0) || has_only_types && gap.by_rule > Index(0));
+        Ok(may_be_gone || self.exist_purged()?)
     }
 
     /// Whether there is one among the entries that are stored redacted.
@@ -117,9 +127,10 @@ impl<S: Source> Redactions<'_, S> {
         else {
             return Ok(false);
         };
-        for index in marker.redacted_entries().filter(|index| self.range.contains(*index)) {
-            // If the entry has left the log since, nothing rules it out.
-            if self.source.entry(index)?.is_none() || self.is_redacted(index)? {
+        for (index, event_type) in marker.redacted_entries().filter(|(index, _)| self.range.contains(*index))
+        {
+            let may_match = self.query.redacted_stand_in(&marker, event_type, self.source.hasher()).is_some();
+            if may_match && (self.source.entry(index)?.is_none() || self.is_redacted(index)?) {
                 return Ok(true);
             }
         }

@@ -90,7 +90,7 @@ impl Feed {
         {
             let range = Range { after: Index(0), through: cursor };
             missed = Redactions { source, query, range, since: self.token.erasures }
-                .exist_purged()?
+                .may_exist_without_marker()?
                 .then_some(marker);
         }
         let gaps = &history.removals.gaps;

@@ -107,7 +107,7 @@ impl Attack {
     async fn equip(&self, tenant: &Tenant) -> Possessions {
         let mut has = Possessions { grant: tenant.name.clone(), ..Possessions::default() };
         let worker = if tenant.name == "all" { tenant } else { &self.good };
-        worker.create_queue(None).await.unwrap();
+        worker.create_queue(Some(0)).await.unwrap();
         let entries = vec![append_of("job", 10).entries.remove(0); 2 * VARIANTS as usize];
         has.last_index =
             self.good.append(AppendRequest { entries, ..AppendRequest::default() }).await.unwrap().last_index;

@@ -62,7 +62,7 @@ mod tests {
             }
             if has(5) {
                 entry = if has(0) {
-                    Entry::redaction_marker("a:1", Index(2), &[Index(1)])
+                    Entry::redaction_marker("a:1", Index(2), &[])
                 } else {
                     Entry::tombstone("a:1", SystemEntryKind::Delete).unwrap()
                 };

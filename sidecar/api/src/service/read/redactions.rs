@@ -2,9 +2,10 @@
 
 use super::pages::PAGE;
 use super::selection::Selection;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use synod_log::Index;
-use synod_log::value::LogEntry;
+use synod_log::query::{Query, TermHash};
+use synod_log::value::{Entry, LogEntry};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::{ReadError, ReadView, with_view};
 use tokio::time::Instant;
@@ -12,6 +13,9 @@ use tokio::time::Instant;
 /// A message ends before the next marker once the markers have listed this many entries. One step of the follow-up lists at most a
 /// thousand tags, which bounds the size of a marker's entries.
 const MAX_LISTED: usize = 64;
+
+/// Redacted entries by index, each with its marker and the term of its type.
+type Listed = BTreeMap<Index, (Entry, TermHash)>;
 
 /// What a subscription has delivered redacted in the first place, and so need not report.
 pub(super) struct Redactions {
@@ -25,52 +29,70 @@ impl Redactions {
         Redactions { first, began_at }
     }
 
-    /// Takes the markers out of a page that ends at `through`, which it may shorten. Returns the indexes that they list, ascending.
-    pub(super) fn take_markers(entries: &mut Vec<(Index, LogEntry)>, through: &mut Index) -> Vec<Index> {
-        let mut listed = BTreeSet::new();
+    /// Takes the markers out of a page that ends at `through`, which it may shorten. Returns what they list.
+    pub(super) fn take_markers(entries: &mut Vec<(Index, LogEntry)>, through: &mut Index) -> Listed {
+        let mut listed = Listed::new();
         for (index, marker) in entries.iter().filter(|(_, logged)| logged.entry.redacted_stream().is_some()) {
             if listed.len() >= MAX_LISTED {
                 *through = index.previous();
                 break;
             }
-            listed.extend(marker.entry.redacted_entries());
+            listed.extend(
+                marker.entry.redacted_entries().map(|(index, term)| (index, (marker.entry.clone(), term))),
+            );
         }
         entries.retain(|(index, logged)| index <= through && logged.entry.redacted_stream().is_none());
         // The page itself has its entries as they are now.
-        listed.retain(|index| entries.binary_search_by_key(index, |(own, _)| *own).is_err());
-        listed.into_iter().collect()
+        listed.retain(|index, _| entries.binary_search_by_key(index, |(own, _)| *own).is_err());
+        listed
     }
 
     /// Those of the listed entries that match, and whose payload the reader may have.
     pub(super) async fn read(
         &self,
         selection: &Selection,
-        mut listed: &[Index],
+        listed: &Listed,
         own_view: impl Fn(ReadView) -> ReadView,
         handle: &Handle,
         deadline: Instant,
     ) -> Result<Vec<(Index, LogEntry)>, ReadError> {
         let reported = selection.feed.unwrap_or_default().token.erasures;
-        let mut redacted = Vec::new();
-        while !listed.is_empty() {
-            let attempt = |view| read_visible(own_view(view), listed);
-            let (visible, examined) = with_view(handle, deadline, attempt).await?;
-            for (index, logged) in visible {
+        let indexes = Vec::from_iter(listed.keys().copied());
+        let (mut redacted, mut unread) = (Vec::new(), &indexes[..]);
+        while !unread.is_empty() {
+            let attempt = |view| read_matches(own_view(view), &selection.query, listed, unread);
+            let (matches, examined) = with_view(handle, deadline, attempt).await?;
+            for (index, logged) in matches {
                 let known = if index >= self.first { reported.max(self.began_at) } else { reported };
-                if logged.entry.redacted_by() > known && selection.query.matches(&logged.entry) {
+                if logged.entry.redacted_by() > known {
                     redacted.push((index, logged));
                 }
             }
-            listed = &listed[examined..];
+            unread = &unread[examined..];
         }
         Ok(redacted)
     }
 }
 
-async fn read_visible(
+/// The matches among the first of these entries, and the number that were examined.
+async fn read_matches(
     view: ReadView,
+    query: &Query,
+    listed: &Listed,
     indexes: &[Index],
 ) -> Result<(Vec<(Index, LogEntry)>, usize), ReadError> {
     let (stored, examined) = view.read_at(indexes, PAGE.bytes).await?;
-    Ok((view.hide_deleted(stored)?, examined))
+    let mut matches = Vec::new();
+    // The reader may still have an entry that has expired since its erasure.
+    for index in indexes[..examined]
+        .iter()
+        .filter(|index| stored.binary_search_by_key(*index, |(own, _)| *own).is_err())
+    {
+        let (marker, event_type) = &listed[index];
+        let stand_in = query.redacted_stand_in(marker, *event_type, view.handle.hasher());
+        matches.extend(stand_in.map(|entry| (*index, LogEntry { time: None, entry })));
+    }
+    matches.extend(view.hide_deleted(stored)?.into_iter().filter(|(_, logged)| query.matches(&logged.entry)));
+    matches.sort_unstable_by_key(|(index, _)| *index);
+    Ok((matches, examined))
 }

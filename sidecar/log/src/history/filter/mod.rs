@@ -211,22 +211,33 @@ impl<'a> Filter<'a> {
             Some(SystemEntryKind::Idle) => {
                 self.decide_expiry_marker(index, entry.tags().next().unwrap_or_default())
             }
-            Some(SystemEntryKind::Redaction) => {
-                let lifetime = liveness.rules.policy.purge_within.max(self.task.deduplication_window);
-                if let Some(kept) = liveness.keep_for(index, lifetime) {
-                    return kept;
-                }
-                // The stored entries show their redaction only after the purge. Until then, the marker is the evidence.
-                if entry.redacted_by() > self.task.purge.max(self.task.hidden.swept_through) {
-                    return Decision::KeptUntil {
-                        expiry: log_time_after(liveness.now, lifetime / 8),
-                        age: Duration::ZERO,
-                    };
-                }
-                Decision::ExpiredWithStream
-            }
+            Some(SystemEntryKind::Redaction) => self.decide_redaction_marker(index, entry),
             _ => liveness.decide(floors, index, entry, &|tag| self.streams.tail(floors, tag, index)),
         }
+    }
+
+    /// A copy may outlive the redacted entries, so their marker stays with its stream. The purge of that stream takes it.
+    fn decide_redaction_marker(&self, index: Index, entry: &Entry) -> Decision {
+        let (liveness, floors) = (&self.task.liveness, &self.task.hidden.floors);
+        let tag = entry.redacted_stream().unwrap_or_default();
+        // The marker names its stream, so it must go at some time if the stream can expire.
+        let age = match floors.stream_rule(tag) {
+            Some(Lifetime::MaxAge(age) | Lifetime::MaxIdle(age)) => age,
+            _ if floors.is_truncated(tag) => Duration::ZERO,
+            _ => return Decision::Kept,
+        };
+        let lifetime = liveness.rules.policy.purge_within.max(self.task.deduplication_window).max(age);
+        if let Some(kept) = liveness.keep_for(index, lifetime) {
+            return kept;
+        }
+        // The stored entries show their redaction only after the purge. Until then, the marker is the evidence.
+        if entry.redacted_by() > self.task.purge.max(self.task.hidden.swept_through) {
+            return Decision::KeptUntil {
+                expiry: log_time_after(liveness.now, lifetime / 8),
+                age: Duration::ZERO,
+            };
+        }
+        Decision::ExpiredWithStream
     }
 
     fn decide_expiry_marker(&self, index: Index, tag: &str) -> Decision {

@@ -448,7 +448,16 @@ impl RemovalModel {
                 stored.tags().eq(&record.tags) && (record.redacted_by.is_none() || stored.payload.is_empty());
             match stored.system_kind() {
                 Some(SystemEntryKind::Idle) => false,
-                Some(SystemEntryKind::Delete | SystemEntryKind::Erase | SystemEntryKind::Redaction) => true,
+                Some(SystemEntryKind::Delete | SystemEntryKind::Erase) => true,
+                // A redaction marker stays with a stream that cannot expire.
+                Some(SystemEntryKind::Redaction) => {
+                    let tag = stored.redacted_stream().unwrap_or_default();
+                    let can_expire = matches!(
+                        self.streams.stream_rules(tag)[0],
+                        Some(Lifetime::MaxAge(_) | Lifetime::MaxIdle(_))
+                    );
+                    can_expire || self.streams.may_be_truncated(tag) || self.may_be_purged(record, state)
+                }
                 _ => !is_purged || self.must_expire(record, state),
             }
         };

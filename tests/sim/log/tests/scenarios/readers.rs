@@ -8,7 +8,10 @@ use synod_log::retention::Footprint;
 
 #[test]
 fn a_purged_erasure_concerns_only_the_streams_that_it_has_changed() {
-    let mut log = Log::with_rules(&[]);
+    // The marker of a truncated stream is dropped. The rule for types keeps the entries.
+    let kept =
+        Rule { selector: Selector::Types(vec!["job".into(), "x".into()]), lifetime: Lifetime::Forever };
+    let mut log = Log::with_rules(&[kept, category("b", Lifetime::Truncate)]);
     for entry in [shared_job(), event("x", "b:2"), event("x", "b:3")] {
         log.append(entry);
     }
@@ -113,4 +116,22 @@ fn a_conflict_in_a_busy_table_is_searched_again_only_for_its_own_row() {
         log.append(tombstone("row:3", SystemEntryKind::Delete));
         assert_eq!(log.apply(operation), Err(expected));
     }
+}
+
+#[test]
+fn a_redaction_outlives_the_expiry_of_its_entry() {
+    let mut log = Log::with_rules(&[jobs_expire()]);
+    for entry in
+        [shared_job(), event("x", "b:1"), event("x", "b:2"), tombstone("user:1", SystemEntryKind::Erase)]
+    {
+        log.append(entry);
+    }
+    log.purge();
+    for _ in 0..2 {
+        log.age(400 * HOUR);
+        log.seal();
+    }
+    assert_eq!(log.stored_through(4), [2, 3]);
+    let queries = [query(&[], "b:1"), query(&["x"], "b:1"), query(&[], "b:2")];
+    assert_eq!(queries.map(|query| log.check_snapshot(&query, 3)), [Some(Reset::Expired), None, None]);
 }

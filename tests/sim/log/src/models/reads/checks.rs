@@ -94,6 +94,14 @@ pub(super) fn may_be_alarmed(log: &LogView<'_>, model: &RemovalModel, item: &Que
     let is_behind_floor =
         |tag: &str| floors.categories.iter().any(|(name, floor)| tag.starts_with(name) && floor.index > seen);
     let is_superseded = |tag: &str| model.streams.has_had_keep_last(tag) && model.streams.version(tag) > seen;
+    // Both a redaction marker and an entry that it may have reported are gone.
+    let has_lost_marker = model
+        .after(seen)
+        .iter()
+        .any(|record| record.stored.is_none() && record.original.redacted_stream().is_some());
+    if has_lost_marker && all.iter().any(|record| record.stored.is_none() && model.is_type_expired(record)) {
+        return true;
+    }
     let Some(tag) = item.whole_stream() else {
         // Without a stream to examine, any removal counts that could have matched.
         let could_match = |record: &Record| {

@@ -130,7 +130,7 @@ impl Projection {
     }
 
     fn apply(&mut self, log: &LogView<'_>, index: Index, entry: &Entry) {
-        for listed in entry.redacted_entries() {
+        for (listed, _) in entry.redacted_entries() {
             if self
                 .select(log, listed)
                 .is_some_and(|redacted| redacted.redacted_by() > self.feed.token.erasures)
