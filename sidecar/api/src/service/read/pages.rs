@@ -46,7 +46,7 @@ pub(crate) async fn acquire_permit() -> Option<PagePermit> {
 
 /// Returns placeholders for the encoded pages at the start of `range`, and their last index. Its entries must be
 /// [unchanged](ReadView::is_unchanged_from), so that they are the same for all readers. `None` if the first page has a system
-/// entry, which only some readers get, or if its first append does not fit.
+/// entry, which only some readers get, or cannot have its first append whole.
 pub(super) async fn encoded_pages(
     view: &ReadView,
     range: Range,
@@ -57,6 +57,19 @@ pub(super) async fn encoded_pages(
         Err(through) => through,
     };
     let mut page = view.read_range(Range { through, ..range }, Direction::Forward, ENCODED_PAGE).await?;
+    // Live subscribers share a large append too. One attempt must not read a second page of the files.
+    if let Some((index, logged)) = page.entries.first()
+        && *index > view.history.manifest.sealed_through
+    {
+        let end = logged.entry.append_end(*index).min(range.through);
+        while page.through < end {
+            let rest = view
+                .read_range(Range { after: page.through, through: end }, Direction::Forward, MAX_PAGE)
+                .await?;
+            page.entries.extend(rest.entries);
+            page.through = rest.through;
+        }
+    }
     if page.entries.iter().any(|(_, logged)| logged.entry.is_system()) {
         return Ok(None);
     }

@@ -24,7 +24,7 @@ use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
     CaughtUp, Entry, Failure, Heartbeat, Reason, Resource, SubscribeRequest, SubscribeResponse,
 };
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 
 /// Time without a message after which a stream sends a heartbeat.
@@ -33,6 +33,9 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// With many subscriptions that time is this much for each, which bounds the wake-ups of all of them together.
 const PROGRESS_INTERVAL_EACH: Duration = Duration::from_millis(1);
+
+/// Permits for subscriptions that keep a page without its permit, while they read the rest of a large append.
+static WAITING_PAGES: Semaphore = Semaphore::const_new(16);
 
 /// A subscription. With backpressure: a page is read only when the client has consumed the previous one.
 pub(crate) struct Subscription {
@@ -290,11 +293,18 @@ impl Subscription {
         };
         let mut append =
             Range { after: cut.previous(), through: logged.entry.append_end(*cut).min(range.through) };
-        entries.truncate(whole);
         if whole > 0 {
+            entries.truncate(whole);
             return Ok((entries, append.after, permit));
         }
-        // The first append is larger than a page. Readers that waited for a second permit would deadlock, so it is read again.
+        // The first append is larger than a page. Readers that waited for a second permit would deadlock, so only a few keep
+        // their page meanwhile, and the others read it again.
+        let waiting = WAITING_PAGES.try_acquire();
+        if waiting.is_ok() {
+            append.after = through;
+        } else {
+            entries = Vec::new();
+        }
         drop(permit);
         loop {
             let (more, through, permit) = self.page(Scan::forward(append, MAX_PAGE), deadline).await?;
