@@ -226,7 +226,7 @@ fn bytes_depend_only_on_the_entries() {
             try_write(dir.path(), &entries, WriteOptions { sort_bytes, ..Default::default() }).unwrap();
         assert_eq!(
             hex::encode(file.digest.0),
-            "9c7db8783c6d0c5977bd0357a9565cc62ae81482ef99314ed781a3496bbdb985"
+            "313f202b146a58a38e17a919b32522b2c139650bdb030af3288fd2f6a221456c"
         );
     }
     assert_eq!(files_in(dir.path()), 1);

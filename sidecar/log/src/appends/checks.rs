@@ -6,10 +6,9 @@
 
 use super::command::Append;
 use super::conflicts::Undecided;
-use super::preconditions::{CheckedCondition, Condition, IndexCheck};
+use super::preconditions::{CheckedCondition, Condition, IndexCheck, StateCheck};
 use crate::entry::{Entry, KeyRecord};
 use crate::query::{Query, TermHash, TermQuery};
-use crate::reads::StateCheck;
 use crate::sessions::{Identity, Outcome};
 use crate::state_machine::{ApplyError, IdentityRejected, Reply, SystemState};
 use crate::types::Index;

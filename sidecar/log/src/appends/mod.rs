@@ -23,6 +23,6 @@ pub use conflicts::ConflictWindow;
 pub(crate) use conflicts::Undecided;
 pub use keys::IndexedKeys;
 pub use preconditions::{
-    Condition, Dependencies, FurtherCondition, IndexCheck, JobCheck, Preconditions, Stub,
+    Condition, Dependencies, FurtherCondition, IndexCheck, JobCheck, Preconditions, StateCheck, Stub,
 };
 pub use resolve::{Cancellation, Completion, KeyUse, Resolver, Search, SearchResult, Step};

@@ -4,7 +4,6 @@ use crate::limits;
 use crate::locks::LockToken;
 use crate::query::{Query, TermHash, TermHasher, TermQuery};
 use crate::queues::{Acknowledgement, Withdrawal};
-use crate::reads::StateCheck;
 use crate::retention::Footprint;
 use crate::schedules::Tick;
 use crate::state_machine::CommandError;
@@ -102,6 +101,20 @@ pub struct JobCheck {
     /// The terms of the tombstones that may delete another; at most [`limits::QUERY_TERMS`].
     #[n(1)]
     pub tombstones: Vec<TermHash>,
+}
+
+/// What a member has found of the deletions since a client read a stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct StateCheck {
+    /// It covers the deletions up to this index.
+    #[n(0)]
+    pub(crate) through: Index,
+    /// Whether one has taken a tag or the payload from an entry of the stream.
+    #[n(1)]
+    pub(crate) is_changed: bool,
+    /// The terms of the tombstones that would do so later; at most [`limits::QUERY_TERMS`].
+    #[n(2)]
+    pub(crate) tombstones: Vec<TermHash>,
 }
 
 /// What else the result of a member's search depends on. With it, apply ignores the entries and deletions of other streams.

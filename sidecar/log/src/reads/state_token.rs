@@ -7,35 +7,21 @@
 
 use super::source::{Source, first_matches};
 use super::state_filter::StreamIndex;
+use crate::appends::StateCheck;
 use crate::entry::Entry;
 use crate::history::{History, Range};
 use crate::limits;
-use crate::query::{TermHash, TermQuery};
+use crate::query::TermQuery;
 use crate::types::Index;
 use crate::types::retention::Lifetime;
 use crate::value::Condition;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
-use minicbor::{Decode, Encode};
 
 /// Set in the token of a stream that shares entries with other streams. Only such a stream needs a [`StateCheck`].
 const SHARED: u64 = 1;
 /// A stream with more entries is not examined: its client loads it again.
 const MAX_EXAMINED: usize = 4_096;
-
-/// What a member has found of the deletions since a client read a stream.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub struct StateCheck {
-    /// It covers the deletions up to this index.
-    #[n(0)]
-    pub(crate) through: Index,
-    /// Whether one has taken a tag or the payload from an entry of the stream.
-    #[n(1)]
-    pub(crate) is_changed: bool,
-    /// The terms of the tombstones that would do so later; at most [`limits::QUERY_TERMS`].
-    #[n(2)]
-    pub(crate) tombstones: Vec<TermHash>,
-}
 
 impl StateCheck {
     /// Whether a deletion may have changed the state on which the condition was decided.

@@ -4,11 +4,11 @@
 //! The index has only *terms*, the hashes of tags and types, and it still lists deleted entries. So what it finds is a *candidate*,
 //! which may have to be read. Each search has a budget, so that no request can stall the others.
 
-use crate::appends::Dependencies;
+use crate::appends::{Dependencies, StateCheck};
 use crate::history::Range;
 use crate::limits;
 use crate::query::{Query, QueryItem, TermHash, TermQuery};
-use crate::reads::{FirstMatch, Source, StateCheck, StateFilter, first_matches};
+use crate::reads::{FirstMatch, Source, StateFilter, first_matches};
 use crate::types::{Index, RequestId};
 use crate::value::{Append, Condition, Entry, IndexCheck, JobCheck, SystemEntryKind};
 use alloc::boxed::Box;

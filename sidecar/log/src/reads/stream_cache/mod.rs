@@ -14,7 +14,7 @@ mod stream;
 
 pub use stream::{CachedStream, Encoder};
 
-use super::state_token::StateCheck;
+use crate::appends::StateCheck;
 use crate::entry::{Entry, LogEntry, SystemEntryKind};
 use crate::history::History;
 use crate::retention::Footprint;

@@ -10,8 +10,9 @@ use crate::terms::HASHER;
 use crate::violation::{Violation, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::Index;
+use synod_log::appends::StateCheck;
+use synod_log::reads::Source;
 use synod_log::reads::stream_cache::{CachedStream, StreamCache};
-use synod_log::reads::{Source, StateCheck};
 use synod_log::value::{Append, Condition, LogEntry};
 
 /// Small enough for evictions, and for streams that outgrow their share.
