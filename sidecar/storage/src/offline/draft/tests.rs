@@ -184,6 +184,7 @@ fn check_reports_a_state_that_violates_an_invariant() {
         let mut restore = Restore::begin();
         restore.append(&["a"]);
         restore.state.tamper().consumers.positions.insert("reader".into(), Index(position));
+        restore.state.tamper().consumers.registered_at.insert("reader".into(), Index(0));
         restore.draft.finish(&restore.state, Ballot::ZERO, MemberId(9), "new").unwrap();
         install_draft(restore.dir.path()).unwrap();
         crate::offline::Offline::open(restore.dir.path(), None)
