@@ -152,6 +152,10 @@ impl Builder<'_> {
                 !self.path.ends_with("Batch")
             }
             ("position", _) => self.variant == 4,
+            ("required_queues", _) => self.variant == 1,
+            ("consumer", _) if message.name() == "SubscribeRequest" => self.variant == 3,
+            ("id", _) if message.name() == "ClaimRequest" => self.variant >= 5,
+            ("ttl", _) if message.name() == "AcquireLockRequest" => self.variant == 1,
             ("categories", _) => self.variant == 2,
             ("cancel", _) => self.variant == 5,
             ("lock", _) => self.variant == 6,
@@ -190,11 +194,11 @@ impl Builder<'_> {
         }
         let grant = &self.has.grant;
         match (field, self.shape) {
-            ("name" | "queue" | "queues" | "consumer", Shape::Failing) => {
+            ("name" | "queue" | "queues" | "required_queues" | "consumer", Shape::Failing) => {
                 format!("{grant}/{:-<200}", "missing")
             }
             ("name", Shape::Valid) if self.number >= VARIANTS => format!("{grant}/{}", self.number),
-            ("name" | "queue" | "queues" | "consumer" | "skip_if_unfinished_in", _) => {
+            ("name" | "queue" | "queues" | "required_queues" | "consumer" | "skip_if_unfinished_in", _) => {
                 format!("{grant}/jobs")
             }
             ("receipts", _) => {
