@@ -90,7 +90,7 @@ impl Queues {
 }
 
 impl Queue {
-    /// Returns a claim's leases again, in their first order. The attempts begin anew, so the response means what any other does.
+    /// Returns a claim's leases again, in their first order. The attempts restart, so the response means what any other does.
     pub(super) fn repeat_leases(&mut self, id: ClaimId, now: Duration) -> Vec<Lease> {
         inject!(RetriedClaimGetsNothing, return Vec::new());
         let jobs = self.jobs.of_claim(id).filter(|(_, job)| !job.is_cancelled);

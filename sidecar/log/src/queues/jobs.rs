@@ -149,7 +149,7 @@ impl Jobs {
     /// Number of jobs that are leased, or next in their groups. A group's further ready jobs do not count: retries and requeues can
     /// bring many at once, which would keep other groups from getting records.
     ///
-    /// Nor do jobs that have returned. As many snoozing jobs as `max_in_flight` would otherwise stop the scan for good.
+    /// Nor do jobs that have returned. As many snoozing jobs as `max_in_flight` would otherwise stop the scan forever.
     pub(super) fn active(&self) -> usize {
         let returned = self.candidates.returned.len();
         inject!(ReturnedJobsStopScan, returned = 0);

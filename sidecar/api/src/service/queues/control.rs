@@ -119,7 +119,7 @@ impl Service {
                 self.current_queue(&name, context.deadline).await?.ok_or_else(|| unknown_queue(&name))?;
             let mut config = config::from_proto(wanted.clone(), state.config.clone())?;
             if config.query != state.config.query || after.is_some() {
-                // The request says anew which entries are jobs.
+                // The request says again which entries are jobs.
                 config.widening = None;
             }
             if self.try_update(context, &state, config, paused, seek).await? {
