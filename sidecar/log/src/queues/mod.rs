@@ -28,7 +28,7 @@ mod config;
 mod control;
 mod exceptions;
 mod filter;
-mod finished;
+mod finished_jobs;
 mod grant_version;
 mod invariants;
 mod job;
@@ -56,7 +56,7 @@ pub use command::{
 };
 pub use config::QueueConfig;
 pub use filter::{Backlog, Cursor, JobFilter, Match, QueryVersion};
-pub use finished::FinishedJobs;
+pub use finished_jobs::FinishedJobs;
 pub use grant_version::{GrantFreshness, GrantVersion};
 pub use job::{ClaimId, Job, JobState};
 pub use jobs::Jobs;
