@@ -153,7 +153,12 @@ async fn dead_letters_that_stall_a_queue_or_keep_its_oldest_query() {
         .await
         .unwrap();
     shop.queue.dead_letter(&claim_all(&shop.queue).await, "").await.unwrap();
-    let add_type = |number: usize| shop.queue.create(Query::types([format!("type-{number}")]));
+    // Each change skips an entry, so the queue needs all of its queries.
+    let add_type = async |number: usize| {
+        let name = format!("type-{number}");
+        let skipped = shop.append(&name).await;
+        shop.queue.create_with(Query::types([name]), starting_after(skipped)).await
+    };
     for number in 2..=8 {
         add_type(number).await.unwrap();
     }
@@ -186,5 +191,31 @@ async fn rejected_results() {
     let reused = shop.client.append_with(vec!["other".into()], with_key("mail")).await.unwrap_err();
     assert_says(&reused.to_string(), &["is in the log", "only if these entries are needed too"]);
     assert!(work_off(&shop.queue, 0).await.is_empty());
+    shop.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn many_added_types_beside_a_far_timer() {
+    let shop = Shop::open().await;
+    let timer = NewEntry::new("").event_type("job").delay(Duration::from_hours(24 * 300));
+    let timer = shop.client.append_entries(vec![timer], AppendOptions::default()).await.unwrap().last_index;
+    assert_eq!(work_off(&shop.queue, 0).await, [3]);
+    let mut types = vec!["job".to_owned()];
+    for release in 1..=24 {
+        types.push(format!("type-{release}"));
+        let (wider, mut expected) = (Query::types(types.clone()), Vec::new());
+        if release <= 12 {
+            expected.push(shop.append(&types[release]).await);
+            let error = shop.queue.create(wider.clone()).await.unwrap_err();
+            shop.queue.create_with(wider, suggested_start(&error, 0)).await.unwrap();
+        } else {
+            shop.queue.update(Some(wider), QueueOptions::default()).await.unwrap();
+        }
+        expected.push(shop.append(&types[release]).await);
+        assert_eq!(work_off(&shop.queue, 0).await, expected);
+    }
+    shop.queue.retry(&[timer]).await.unwrap();
+    assert_eq!(claim_one(&shop.queue).await.entry.index, timer);
     shop.close().await;
 }

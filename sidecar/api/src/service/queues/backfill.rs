@@ -10,7 +10,15 @@ use synod_log::queues::{Backfill, Match, QueryVersion, QueueAction, QueueReply};
 use synod_log::state_machine::SystemState;
 use synod_log::{Index, limits};
 use synod_member::failure::{self, Result};
+use synod_proto::v1::Reason;
 use tokio::time::Instant;
+
+/// With this many queries, a queue has room for any backfill.
+const UNMERGED_QUERIES: usize = 2;
+
+fn third_of_remaining_time(context: &RequestContext) -> Instant {
+    Instant::now() + context.deadline.saturating_duration_since(Instant::now()) / 3
+}
 
 impl Service {
     /// The part of the log in which a queue can start.
@@ -32,7 +40,7 @@ impl Service {
     ) -> Result<bool> {
         let Some(start) = wanted.iter().map(|version| version.after).min() else { return Ok(true) };
         // The request has other declarations to apply.
-        let stop_at = Instant::now() + context.deadline.saturating_duration_since(Instant::now()) / 3;
+        let stop_at = third_of_remaining_time(context);
         let mut rest = self.retained_range().await?;
         loop {
             let state =
@@ -80,6 +88,55 @@ impl Service {
         let known = BTreeSet::from_iter(known.iter().map(|job| job.index));
         jobs.retain(|job| !known.contains(&job.index));
         Ok((jobs, page.through.index))
+    }
+
+    /// Makes room for further queries. A query replaces the narrower one before it, if both select the same entries in that one's
+    /// range. Otherwise a single unfinished job, such as a far timer, would keep the queries of all later releases.
+    ///
+    /// Returns whether `state` is outdated now.
+    pub(super) async fn merge_queries(&self, context: &RequestContext, state: &QueueState) -> Result<bool> {
+        let mut versions = state.declared.versions.clone();
+        if versions.len() <= UNMERGED_QUERIES || state.is_suspended || state.compacted.is_some() {
+            return Ok(false);
+        }
+        context.check_job_filter(&state.progress.filter)?;
+        let stop_at = third_of_remaining_time(context);
+        for position in (1..versions.len()).rev() {
+            let (former, next) = (&versions[position - 1], &versions[position]);
+            if self.can_replace(context, state, former, next, stop_at).await? {
+                versions[position - 1].query = versions.remove(position).query;
+            }
+        }
+        if versions.len() == state.declared.versions.len() {
+            return Ok(false);
+        }
+        let action = QueueAction::Backfill(Backfill { revision: state.revision, versions, jobs: Vec::new() });
+        self.act_on_queue(context, &state.name, action).await?;
+        Ok(true)
+    }
+
+    /// Whether the query `next` selects the same jobs as `former` in that one's range. False if it is not known by `stop_at`.
+    async fn can_replace(
+        &self,
+        context: &RequestContext,
+        state: &QueueState,
+        former: &QueryVersion,
+        next: &QueryVersion,
+        stop_at: Instant,
+    ) -> Result<bool> {
+        if !next.query.includes(&former.query) {
+            return Ok(false);
+        }
+        let Some(added) = next.query.without(&former.query) else { return Ok(true) };
+        let mut rest = Range { after: former.after, through: next.after };
+        while rest.after < rest.through && Instant::now() < stop_at {
+            match self.missed_jobs(context, state, rest, &added).await {
+                Ok((jobs, through)) if jobs.is_empty() => rest.after = through,
+                Err(failure) if failure.reason() != Reason::Compacted => return Err(failure),
+                _ => return Ok(false),
+            }
+        }
+        Ok(rest.after >= rest.through)
     }
 
     /// Shortens `versions` to the number that a queue keeps. Those after `start` stay, because they keep a retry from repeating jobs.

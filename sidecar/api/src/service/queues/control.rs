@@ -118,6 +118,9 @@ impl Service {
             let state =
                 self.current_queue(&name, context.deadline).await?.ok_or_else(|| unknown_queue(&name))?;
             let mut config = config::from_proto(wanted.clone(), state.config.clone())?;
+            if config.query != state.config.query && Box::pin(self.merge_queries(context, &state)).await? {
+                continue;
+            }
             if config.query != state.config.query || after.is_some() {
                 // The request says again which entries are jobs.
                 config.widening = None;

@@ -172,6 +172,9 @@ impl Service {
             let message = "the queue is still taking the earlier jobs of its last added type: let its workers run, and retry";
             return Err(failure::rejected(Reason::Behind, message).into());
         }
+        if Box::pin(self.merge_queries(context, state)).await? {
+            return Ok(false);
+        }
         let after = self.start_of_widening(context, state, &added, after).await?;
         // An intent that cannot be carried out would make the next request succeed, and its jobs would not run.
         if let [oldest, next, ..] = &state.declared.versions[..]
@@ -179,7 +182,8 @@ impl Service {
             && !self.are_finished(context, state, Range { after: oldest.after, through: next.after }).await?
         {
             return Err(failure::invalid(
-                "a queue keeps 8 queries, and the oldest has unfinished jobs or dead letters: let them finish first",
+                "a queue keeps 8 queries, and the oldest has unfinished jobs or dead letters: let them finish first, or \
+                 create a separate queue for the added types",
             ));
         }
         // The intent comes first, so that the leader can finish what this request begins.
