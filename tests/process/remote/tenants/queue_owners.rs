@@ -168,3 +168,35 @@ async fn job_policies_reach_no_further_than_the_grant() {
         assert_eq!(shop.call::<GetJobResponse>("Queues/GetJob", get).await.unwrap().outcome(), outcome);
     }
 }
+
+#[tokio::test]
+async fn claim_id_is_bound_to_its_grant() {
+    let secured = SecuredCluster::start(1, &[grant("shop", &ALL), grant("rival", &ALL)]).await;
+    let [shop, rival] = ["shop", "rival"].map(|name| Tenant::connect(&secured, name));
+    for tenant in [&shop, &rival] {
+        tenant.create_queue(None).await.unwrap();
+        select_type(tenant, "job").await.unwrap();
+    }
+    shop.append(append_of("job", 1)).await.unwrap();
+    let claim = async |tenant: &Tenant, cancel| {
+        let request = ClaimRequest {
+            queues: vec![tenant.own("jobs")],
+            id: "same".into(),
+            cancel,
+            ..Default::default()
+        };
+        let jobs = tenant.call::<ClaimResponse>("Queues/Claim", request).await.unwrap().jobs;
+        Vec::from_iter(jobs.into_iter().map(|job| job.receipt))
+    };
+    let receipts = claim(&shop, false).await;
+    assert_eq!(receipts.len(), 1);
+
+    // The rival gets the job of its own queue. A client of the same queue gets nothing.
+    for (other, jobs) in [(&rival, 1), (&on_socket(&secured), 0)] {
+        assert_eq!(claim(other, false).await.len(), jobs);
+        claim(other, true).await;
+        assert_eq!(claim(&shop, false).await, receipts);
+    }
+    claim(&shop, true).await;
+    assert_eq!(claim_indexes(&shop, 9).await, [1]);
+}
