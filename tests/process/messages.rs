@@ -102,7 +102,7 @@ async fn numbers_agree_with_their_nouns() {
     assert_eq!(
         reported,
         "not appended: the request is over its limits, 4096 entries and 1048576 bytes, with 2 and 1228800: split it into \
-         several requests (TOO_LARGE/REQUEST)"
+         several requests, which are not atomic together (TOO_LARGE/REQUEST)"
     );
     let status = binary().arg("status").env("SYNOD_SOCKET", &cluster.members[0].socket).output().unwrap();
     let status = String::from_utf8(status.stdout).unwrap();

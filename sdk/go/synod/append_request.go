@@ -55,7 +55,7 @@ func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Er
 	a.size = size + itemBytes*(len(entries)+headers+tags)
 	if len(entries) > requestEntries || headers > requestHeaders || tags > requestTags || size > requestBytes {
 		return nil, local(ErrTooLarge, "the append has %d entries, %d headers, %d tags and about %d bytes; the limits "+
-			"are %d entries, %d headers, %d tags and 1 MiB: split it",
+			"are %d entries, %d headers, %d tags and 1 MiB: split it into appends, which are not atomic together",
 			len(entries), headers, tags, size, requestEntries, requestHeaders, requestTags).about(ResourceRequest)
 	}
 	return request, nil

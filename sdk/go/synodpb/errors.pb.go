@@ -44,7 +44,7 @@ const (
 	// This member knew no leader, or could not reach it, before the deadline: retry.
 	Reason_REASON_NO_LEADER Reason = 1
 	// The write may be in the log, or may still get there. Retry an append only with its key or its session and sequence
-	// number; without those, read the log first.
+	// number; without those, a retry may append it twice, even if a read does not show it yet.
 	Reason_REASON_OUTCOME_UNKNOWN Reason = 2
 	// The deadline passed although a leader is known, or the next part of a `TRANSFER` did not arrive in time: retry with a
 	// longer timeout.

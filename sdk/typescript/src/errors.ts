@@ -97,7 +97,7 @@ export class ConditionFailedError extends NotAppendedError {
 
 /**
  * The entries may or may not be in the log, now or a little later: there was no response before the timeout, or the log no longer
- * remembers the session or key. Appending again may create a duplicate: read the log first.
+ * remembers the session or key. Appending again may create a duplicate, even if a read does not show it yet.
  */
 export class OutcomeUnknownError extends AppendError {}
 

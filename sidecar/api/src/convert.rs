@@ -294,8 +294,9 @@ fn check_header_count(headers: usize) -> Result<()> {
     if headers <= max {
         return Ok(());
     }
-    let message =
-        format!("an append has at most {max} headers, not {headers}: split it into several requests");
+    let message = format!(
+        "an append has at most {max} headers, not {headers}: split it into several requests, which are not atomic together"
+    );
     Err(Box::new(failure::rejected(Reason::TooLarge.of(Resource::Request), message)))
 }
 

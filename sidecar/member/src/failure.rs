@@ -53,10 +53,7 @@ pub fn invalid(message: impl ToString) -> Box<Failure> {
 
 /// No consumer has this name.
 pub fn unknown_consumer(name: &str) -> Failure {
-    rejected(
-        Reason::NotFound.of(Resource::Consumer),
-        format!("no consumer {name:?} is registered: register it first"),
-    )
+    rejected(Reason::NotFound.of(Resource::Consumer), ApplyError::NoSuchConsumer { name: name.into() })
 }
 
 /// Fails if this member is not active in its cluster: its data may no longer be the log's, however fresh the response
@@ -325,11 +322,14 @@ impl From<ReadError> for Box<Failure> {
             ReadError::Compacted { first } => compacted(first, None),
             ReadError::Incomplete { first } => rejected(
                 Reason::Compacted,
-                format!("{error}: read from index {first}, or set `retained_only`. {RULE_ADVICE}"),
+                format!(
+                    "{error}: to skip only them, set `retained_only`; to skip all earlier entries, read from index {first}. {RULE_ADVICE}"
+                ),
             ),
             ReadError::Missed(gap) => {
                 let advice = if gap.can_rebuild {
-                    "discard what it has built, and begin again from index 1, or set `retained_only` to accept the gap"
+                    "discard what it has built, and begin again from index 1, which repeats entries; or set `retained_only` \
+                     to accept the gap, which keeps deleted data"
                 } else {
                     "the log cannot rebuild what it has built. To accept the gap, set `retained_only`, or seek its consumer"
                 };
@@ -357,14 +357,15 @@ pub fn append_rejection(inner: &Rejection) -> Failure {
     match inner {
         Rejection::OutcomeUnknown => {
             let message = "whether it was appended is not known: retry if it has an idempotency key or a session; \
-                        otherwise read the log first";
+                        otherwise a retry may append it twice, even if a read does not show it yet";
             rejected(Reason::OutcomeUnknown, message)
         }
         Rejection::NoLeader => rejection(inner).retry_after(NEW_LEADER_RETRY_HINT),
         Rejection::State(ApplyError::Compacted { first }) => {
             let message = format!(
                 "the condition cannot be checked, because entries before index {first} were removed: pass the index \
-                 of a checkpoint or projection as `after`, or set `retained_only`. {RULE_ADVICE}"
+                 of a checkpoint or projection as `after`, or set `retained_only`, which misses conflicts with the removed \
+                 entries. {RULE_ADVICE}"
             );
             Failure { message, ..compacted(*first, None) }
         }
@@ -394,7 +395,9 @@ pub fn compacted(first: Index, checkpoint: Option<Index>) -> Failure {
         Some(index) => {
             format!("{begins}: load the checkpoint at index {index} and read the entries after it")
         }
-        None => format!("{begins}: read from there, or set `retained_only`. {RULE_ADVICE}"),
+        None => {
+            format!("{begins}: to go on without them, read from there, or set `retained_only`. {RULE_ADVICE}")
+        }
     };
     let checkpoint = checkpoint.map(|index| index.0);
     Failure { first_index: Some(first.0), checkpoint, ..rejected(Reason::Compacted, message) }
@@ -408,8 +411,9 @@ pub fn of_consumer(name: &str, failure: Failure) -> Failure {
     }
     let message = format!(
         "the consumer {name:?} may have missed entries or deletions before index {}, as when its grant's retention hold has \
-         ended: rebuild what it maintains, or seek it to accept the gap",
-        failure.first_index()
+         ended: seek it to index {}, which skips them, and rebuild what it maintains",
+        failure.first_index(),
+        failure.first_index().saturating_sub(1)
     );
     Failure { message, ..failure }
 }

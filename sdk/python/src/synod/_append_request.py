@@ -213,7 +213,8 @@ class AppendRequest:
             return None
         message = (
             f"the append has {self._count} entries, {self._headers} headers, {self._tags} tags and about {self.size} "
-            f"bytes; the limits are {_MAX_ENTRIES} entries, {_MAX_HEADERS} headers, {_MAX_TAGS} tags and 1 MiB: split it"
+            f"bytes; the limits are {_MAX_ENTRIES} entries, {_MAX_HEADERS} headers, {_MAX_TAGS} tags and 1 MiB: "
+            "split it into appends, which are not atomic together"
         )
         return NotAppendedError(Reason.TOO_LARGE, message, resource=Resource.REQUEST)
 

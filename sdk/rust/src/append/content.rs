@@ -213,7 +213,7 @@ impl Content {
         }
         let message = format!(
             "an append has at most 1 MiB, {ENTRIES} entries, {HEADERS} headers and {TAGS} tags, but this one has about {bytes} \
-             bytes, {entries} entries, {headers} headers and {tags} tags: send several"
+             bytes, {entries} entries, {headers} headers and {tags} tags: split it into appends, which are not atomic together"
         );
         Err(RequestError::local(Reason::TooLarge.of(Resource::Request), message))
     }

@@ -28,7 +28,7 @@ pub(super) fn add_details(status: &Status) -> Option<Status> {
     let (reason, message) = match status.code() {
         Code::OutOfRange => {
             let message = "the message is larger than any request can be (1 MiB of payload and 4,096 entries): \
-                           split it into several requests";
+                           split it into several requests, which are not atomic together";
             (Reason::TooLarge.of(Resource::Request), message.to_owned())
         }
         Code::Internal => (

@@ -53,7 +53,7 @@ impl ApiRequest {
         let message = parser.finish();
         // The listener counts the fields only of requests that arrive as gRPC.
         if has_too_many_fields(&self.route.rpc_path, &message) {
-            let advice = "the request has too many entries or other values: split it into several requests";
+            let advice = "the request has too many entries or other values: split it into several requests, which are not atomic together";
             return Err(Problem::new(Reason::TooLarge.of(Resource::Request), advice));
         }
         Ok(message)

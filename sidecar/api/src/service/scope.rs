@@ -220,7 +220,7 @@ impl Remote {
         }
         Err(failure::rejected(
             Reason::Forgotten.of(Resource::Session),
-            "this grant has no such session: open a new one",
+            "this grant has no such session: open a new one, in which a request with an unknown outcome may be appended again",
         )
         .into())
     }

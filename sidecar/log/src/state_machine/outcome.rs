@@ -190,7 +190,10 @@ pub enum ApplyError {
     )]
     TooManyCheckpoints,
     /// The consumer to move is not registered.
-    #[error("no consumer is registered as {name:?}: register it first")]
+    #[error(
+        "no consumer {name:?} is registered: register it first. If it has expired or was deleted, give the last `index` that it \
+         has processed, or it gets all entries again"
+    )]
     NoSuchConsumer {
         /// Its name.
         name: String,
@@ -247,7 +250,7 @@ pub enum ApplyError {
     TooManyLocks,
     /// There is no record for another schedule.
     #[error(
-        "a log has at most {} schedules, and a grant its quota.rowsPercent of them: delete one",
+        "a log has at most {} schedules, and a grant its quota.rowsPercent of them: delete an unused one, which ends its ticks",
         limits::SCHEDULES
     )]
     TooManySchedules,
@@ -328,7 +331,7 @@ pub enum CommandError {
     /// The command is too large.
     #[error(
         "the request is over its limits, {} entries and {limit} bytes, with {entries} and {bytes}: split it into several \
-         requests",
+         requests, which are not atomic together",
         limits::BATCH_ENTRIES
     )]
     TooLarge {
@@ -362,7 +365,7 @@ pub enum CommandError {
     Name(#[from] NameError),
     /// The command has too many tags.
     #[error(
-        "an append has at most {} tags, not {tags}: split it into several requests",
+        "an append has at most {} tags, not {tags}: split it into several requests, which are not atomic together",
         limits::REQUEST_TAGS
     )]
     TooManyTags {

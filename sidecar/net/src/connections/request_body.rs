@@ -72,11 +72,11 @@ pub enum SocketRejection {
     Outgoing,
     /// A message has more entries or headers than any request may have.
     #[error(
-        "the message has more than 4,096 entries, 8,192 headers or tags, or 1,024 terms in a query: split it into several requests"
+        "the message has more than 4,096 entries, 8,192 headers or tags, or 1,024 terms in a query: split it into several requests, which are not atomic together"
     )]
     Entries,
     /// The body of a request that is not a gRPC request is too large.
-    #[error("the body is larger than {} MiB: split it into several requests", MAX_HTTP_BODY_BYTES >> 20)]
+    #[error("the body is larger than {} MiB: split it into several requests, which are not atomic together", MAX_HTTP_BODY_BYTES >> 20)]
     Body,
 }
 

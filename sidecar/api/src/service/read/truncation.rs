@@ -31,13 +31,16 @@ pub(crate) fn check_read(handle: &Handle, query: &Query, purpose: Purpose) -> Re
         None => (format!("the stream {tag:?}"), "remove the rule {truncate: true}".to_owned()),
     };
     let consequence = match purpose {
-        Purpose::Load => "a load may be incomplete: continue from a position, set `retained_only`, or",
-        Purpose::Condition => {
-            "a condition from index 0 cannot be checked: give a position, set `retained_only`, or"
-        }
-        Purpose::Table => "it would lose rows:",
+        Purpose::Load => format!(
+            "a load may be incomplete: {rule}, or continue from a position. `retained_only` skips the removed entries"
+        ),
+        Purpose::Condition => format!(
+            "a condition from index 0 cannot be checked: {rule}, or give a position. `retained_only` misses \
+             conflicts with the removed entries"
+        ),
+        Purpose::Table => format!("it would lose rows: {rule}"),
     };
-    Err(failure::invalid(format!("a retention rule truncates {subject}, so {consequence} {rule}")))
+    Err(failure::invalid(format!("a retention rule truncates {subject}, so {consequence}")))
 }
 
 /// As [`check_read`], for a request without a read point. The rule may have been changed through another member a moment ago.
