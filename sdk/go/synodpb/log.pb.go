@@ -911,7 +911,8 @@ type Acknowledgement struct {
 	Queue string `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
 	// The receipts of the jobs: 1 to 1,000.
 	Receipts []string `protobuf:"bytes,2,rep,name=receipts,proto3" json:"receipts,omitempty"`
-	// Only require that the receipts are valid: the jobs stay leased.
+	// Only require that the receipts are valid: the jobs stay leased. Without receipts, it marks the append as a part of a
+	// running job, which may use the space that a full disk keeps for workers.
 	KeepLeases    bool `protobuf:"varint,3,opt,name=keep_leases,json=keepLeases,proto3" json:"keep_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -31,3 +31,8 @@ def run(name):
 
 app.task(name="early")(run)
 app.task(name="late", acks_late=True)(run)
+
+
+@app.task(name="send")
+def send(kind, name, queue):
+    app.send_task(kind, [name], queue=queue)

@@ -410,6 +410,15 @@ def test_a_task_whose_binding_has_expired_is_rejected(synod_cluster, synod_log, 
     app.control.revoke("remote control needs no binding", connection=broker)
 
 
+def test_a_durable_event_queue_leaves_nothing_behind(broker, synod_log):
+    receiver = app.events.Receiver(broker, queue_durable=True, queue_exclusive=False)
+    with broker.SimpleQueue(receiver.queue) as events, app.events.Dispatcher(broker) as dispatcher:
+        dispatcher.send("worker-online")
+        assert events.get(timeout=60).payload["type"] == "worker-online"
+    assert not synod_log.queues()
+    assert not synod_log.streams("celery.bindings")
+
+
 def test_the_url_needs_no_host(caplog):
     assert app.connection("synod:///shop").clone().info()["virtual_host"] == "shop"
     assert caplog.messages == []

@@ -348,7 +348,11 @@ def test_fault(fault, name, table, tmp_path, monkeypatch):
         with app.connection() as connection:
             for task in TASKS:
                 pool, kind, _ = task.split("/")
-                app.send_task(kind, [task], queue=pool, connection=connection)
+                # On Synod's full disk, each task is sent by another one, which must not wait for space in its slot.
+                if fault is full_disk and name == "Synod":
+                    app.send_task("send", [kind, task, pool], queue=pool, connection=connection)
+                else:
+                    app.send_task(kind, [task], queue=pool, connection=connection)
         site = Site(broker, volume, cleanup)
         fault(site)
         site.finish()

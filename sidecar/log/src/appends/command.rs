@@ -91,13 +91,13 @@ impl Append {
         self.preconditions.as_ref()?.ack.as_ref()
     }
 
-    /// Whether a worker needs this append to finish jobs: it acknowledges some, or it is the empty conditional append with
+    /// Whether a worker needs this append to finish jobs: it acknowledges some, says so, or is the empty conditional append with
     /// which an SDK uses up the sequence number of a rejected one. Likewise, dead letters can be discarded only after their reports.
     pub fn is_needed_by_worker(&self) -> bool {
         let is_filler = matches!(self.identity, Identity::Session { .. })
             && self.condition().is_some()
             && matches!(&self.entries[..], [entry] if entry.size() == 0);
-        self.ack().is_some_and(|ack| !ack.keeps_leases)
+        self.ack().is_some_and(|ack| !ack.keeps_leases || ack.is_worker_mark())
             || is_filler
             || self.entries.first().is_some_and(Entry::is_death_report)
     }

@@ -333,7 +333,12 @@ impl Acknowledgement {
 
     pub(crate) fn validate(&self) -> Result<(), CommandError> {
         names::check(&self.queue)?;
-        check_receipts(&self.receipts)
+        if self.is_worker_mark() { Ok(()) } else { check_receipts(&self.receipts) }
+    }
+
+    /// Whether it only says that a running job needs its append. A worker that acknowledges jobs before it runs them has no receipt.
+    pub(crate) fn is_worker_mark(&self) -> bool {
+        self.keeps_leases && self.receipts.is_empty()
     }
 }
 

@@ -122,8 +122,11 @@ class Broker:
 
     def _append(self, body: bytes, key: str, parameters: dict[str, Any]) -> bool:
         """Returns False if a queue is missing."""
+        # Only finished tasks free a full disk, so a task that sends another uses the space that the log keeps for workers.
+        queues = parameters["required_queues"]
+        as_worker = {"ack.queue": queues[0], "ack.keep_leases": "true"} if queues else None
         try:
-            self.http.request("POST", "entries", body, key, **parameters)
+            self.http.request("POST", "entries", body, key, as_worker, **parameters)
         except SynodError as error:
             if (error.reason, error.resource) == (Reason.NOT_FOUND, Resource.QUEUE):
                 return False

@@ -50,8 +50,9 @@ class Channel(virtual.Channel):
         self._no_ack: dict[str, bool] = {}
 
     def _new_queue(self, queue: str, auto_delete: bool = False, exclusive: bool = False, **_: Any) -> None:
-        # With `control_queue_durable`, Celery relies on the broker to expire the queues of remote control.
-        if auto_delete or exclusive or queue.endswith(".pidbox") or queue in self._temporary:
+        # With `control_queue_durable` and `event_queue_durable`, Celery relies on the broker to expire these queues.
+        expires = queue.endswith(".pidbox") or queue.startswith(f"{current_app.conf.event_queue_prefix}.")
+        if auto_delete or exclusive or expires or queue in self._temporary:
             self._temporary.add(queue)
             self._position(queue)
         else:

@@ -95,21 +95,34 @@ class HttpClient:
         return HttpClient(self._target, self._timeout)
 
     def request(
-        self, method: str, path: str, body: bytes | None = None, key: str | None = None, **parameters: Any
+        self,
+        method: str,
+        path: str,
+        body: bytes | None = None,
+        key: str | None = None,
+        if_disk_full: Mapping[str, Any] | None = None,
+        **parameters: Any,
     ) -> Any:
         """The response to a request that is idempotent, or has a key.
 
         An election is waited out, until the timeout. A failed connection is left to Celery's retry policy, as with Redis.
 
         A task waits without a limit. If it could not send its callback or its retry, Celery would send a second copy,
-        run the task again, or drop the message.
+        run the task again, or drop the message. On a full disk it adds the parameters `if_disk_full`, if its grant allows them.
         """
         deadline, backoff = time.monotonic() + self._timeout, Backoff()
         timeout = min(self._timeout, _ATTEMPT_TIMEOUT)
+        added: Mapping[str, Any] = {}
         while True:
             try:
-                return self.attempt(method, path, body, key, timeout, **parameters)
+                return self.attempt(method, path, body, key, timeout, **parameters, **added)
             except SynodError as error:
+                if if_disk_full and error.reason is Reason.DISK_FULL and is_in_task():
+                    added, if_disk_full = if_disk_full, None
+                    continue
+                if added and error.reason is Reason.PERMISSION_DENIED:
+                    added = {}
+                    continue
                 is_late = time.monotonic() >= deadline
                 if is_in_task() and not is_final(error):
                     if is_late:
