@@ -34,7 +34,7 @@ func (m matches) checkStart() error {
 	if m.before <= m.through {
 		return nil
 	}
-	err := local(ErrBeyondTail, "the log ends at index %d: load from %d or earlier", m.through, m.through+1)
+	err := local(ErrBeyondTail, "the log ends at index %d: if it was rolled back, discard your copy and load from the beginning", m.through)
 	err.Tail, err.Metadata["tail"] = m.through, strconv.FormatUint(m.through, 10)
 	return err
 }

@@ -117,7 +117,7 @@ export class StateReader {
   /** Throws if a copy that ends before the start cannot be from a log that ends at `tail`. */
   checkStart(tail: number): void {
     if (this.#start - 1 <= tail) return;
-    const message = `the log ends at index ${tail}: load from ${tail + 1} or earlier`;
+    const message = `the log ends at index ${tail}: if it was rolled back, discard your copy and load from the beginning`;
     throw new SynodError({ reason: "BEYOND_TAIL", message, metadata: { tail: String(tail) } });
   }
 

@@ -151,7 +151,8 @@ pub fn disk_full(why: DiskFull) -> Failure {
         DiskFull::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),
     };
     let message = format!(
-        "the disk of {whose} is almost full: make the volume larger, or shorten the retention, which removes entries"
+        "the disk of {whose} is almost full: make the volume larger, or shorten the retention, which removes entries \
+         once queues and consumers have finished them"
     );
     rejected(Reason::DiskFull, message)
 }
@@ -323,7 +324,8 @@ impl From<ReadError> for Box<Failure> {
             ReadError::Incomplete { first } => rejected(
                 Reason::Compacted,
                 format!(
-                    "{error}: to skip only them, set `retained_only`; to skip all earlier entries, read from index {first}. {RULE_ADVICE}"
+                    "{error}: if you have a checkpoint that covers them, read the entries after it. To skip only them, set \
+                     `retained_only`; to skip all earlier entries, read from index {first}. {RULE_ADVICE}"
                 ),
             ),
             ReadError::Missed(gap) => {

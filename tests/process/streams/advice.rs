@@ -1,8 +1,10 @@
 //! Follows the advice of errors literally, in a log with finished jobs and a live reader. The first remedy of a message repeats and
-//! loses nothing, or says so.
+//! loses nothing, or says so. The errors of readers, consumers, sessions, conditions and limits are in sdk/python/tests/test_advice.py.
 
 use super::queues::{claim_all, indexes};
 use super::*;
+use crate::common::mounts::Mounts;
+use ring::rand::{SecureRandom, SystemRandom};
 use synod_client::RequestError;
 
 /// The queue `jobs` has finished the entries 1 and 2, and has yet to run 3. Entry 4 is an `invoice`.
@@ -15,7 +17,10 @@ struct Shop {
 
 impl Shop {
     async fn open() -> Shop {
-        let cluster = Cluster::start_formed(1).await;
+        Shop::open_on(Cluster::start_formed(1).await).await
+    }
+
+    async fn open_on(cluster: Cluster) -> Shop {
         let client = connect(&cluster.members[0]);
         let entries = client.subscribe(1).await.unwrap();
         let entries = entries.try_take_while(|entry| std::future::ready(Ok(entry.payload != "end")));
@@ -218,4 +223,44 @@ async fn many_added_types_beside_a_far_timer() {
     shop.queue.retry(&[timer]).await.unwrap();
     assert_eq!(claim_one(&shop.queue).await.entry.index, timer);
     shop.close().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_full_disk() {
+    for enlarges in [true, false] {
+        let (mounts, mut volume) = (Mounts::new(), std::path::PathBuf::new());
+        let cluster = Cluster::start_with(1, |member| {
+            volume.clone_from(&member.data_dir);
+            member.data_dir = mounts.mount_tmpfs(&volume, 48);
+        })
+        .await;
+        cluster.form().await;
+        let shop = Shop::open_on(cluster).await;
+        let error = loop {
+            // Random, so that a seal frees nothing.
+            let mut payload = vec![0; 200_000];
+            SystemRandom::new().fill(&mut payload).unwrap();
+            if let Err(error) = shop.client.append(payload).await {
+                break error;
+            }
+        };
+        assert_says(
+            &error.to_string(),
+            &["make the volume larger", "retention, which removes entries once queues"],
+        );
+        if enlarges {
+            mounts.enlarge(&volume, 256);
+        } else {
+            change_settings(&shop.cluster, &["--retain-bytes", "2MiB"]).await;
+        }
+        assert_eq!(work_off(&shop.queue, 0).await, [3]);
+        until("there is space", || async {
+            let free = shop.cluster.members[0].metric("synod_disk_free_bytes");
+            if free > 28 << 20 { Ok(()) } else { Err(free) }
+        })
+        .await;
+        until("appends resume", || shop.client.append("retried")).await;
+        shop.close().await;
+    }
 }

@@ -96,7 +96,7 @@ class StateReader:
 def check_start(start: int, tail: int) -> None:
     """Raises if a copy that ends before `start` cannot be from a log that ends at `tail`."""
     if start - 1 > tail:
-        message = f"the log ends at index {tail}: load from {tail + 1} or earlier"
+        message = f"the log ends at index {tail}: if it was rolled back, discard your copy and load from the beginning"
         raise SynodError(Reason.BEYOND_TAIL, message, metadata={"tail": tail})
 
 

@@ -154,6 +154,8 @@ pub(crate) fn check_start(start: u64, tail: u64) -> Result<(), RequestError> {
     if start - 1 <= tail {
         return Ok(());
     }
-    let message = format!("the log ends at index {tail}: load from {} or earlier", tail + 1);
+    let message = format!(
+        "the log ends at index {tail}: if it was rolled back, discard your copy and load from the beginning"
+    );
     Err(RequestError { tail: Some(tail), ..RequestError::local(Reason::BeyondTail, message) })
 }

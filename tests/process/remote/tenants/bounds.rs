@@ -321,7 +321,11 @@ async fn consumer_that_a_rule_has_passed_is_compacted_until_a_seek() {
         .call::<()>("Consumers/AdvanceConsumer", AdvanceConsumerRequest { name: app.own("view"), index: 1 })
         .await;
     for failure in [failure, advance.unwrap_err()] {
-        assert!(failure.reason() == Reason::Compacted && failure.message.contains("rebuild"), "{failure:?}");
+        assert!(
+            failure.reason() == Reason::Compacted
+                && failure.message.contains("seek it to index 1, which skips them, and rebuild"),
+            "{failure:?}"
+        );
     }
     app.call::<()>("Consumers/SeekConsumer", SeekConsumerRequest { name: app.own("view"), index: Some(1) })
         .await
@@ -363,4 +367,25 @@ async fn hold_limits_delays_and_is_reported_in_a_log_with_timers() {
         (held >= 5).then_some(()).ok_or(held)
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn running_job_appends_on_a_full_disk_without_a_receipt() {
+    let lab = Lab::start(1, &[grant("app", &ALL), grant("producer", &["append"])]).await;
+    let append_as_worker = async |tenant: &Tenant| {
+        let ack =
+            Some(Acknowledgement { queue: tenant.own("jobs"), receipts: Vec::new(), keep_leases: true });
+        tenant.append(AppendRequest { ack, ..append_of("job", 1) }).await
+    };
+    let app = lab.tenant("app", 0);
+    app.create_queue(None).await.unwrap();
+    let _filler = fill_disk(&lab.members()[0], RESERVE - (1 << 20)).await;
+    assert_eq!(reason(app.append(append_of("job", 1)).await), Reason::DiskFull.into());
+    assert_eq!(
+        append_as_worker(&lab.tenant("producer", 0)).await.unwrap_err().reason(),
+        Reason::PermissionDenied
+    );
+    append_as_worker(&app).await.unwrap();
+    assert_eq!(app.claim(9).await.unwrap().len(), 1);
 }
