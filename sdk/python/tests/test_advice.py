@@ -94,9 +94,20 @@ def test_a_reader_behind_a_checkpoint(synod_cluster, log):
     expire(synod_cluster, log, "removed")
     log.append("kept")
     advice("checkpoint that covers them, read the entries after it", lambda: list(log.read(1)))
-    index = advice(
-        r"load the checkpoint at index (\d+) and read the entries after it", lambda: list(log.read(1, query=PAYMENTS))
-    )
+    checkpoint, state = log.checkpoints.fetch()
+    assert (state, texts(log.read(checkpoint.index + 1))) == (b"the state", ["kept"])
+
+
+@pytest.mark.synod(retention={"maxAge": "1h"})
+def test_a_reader_of_a_log_without_streams(synod_cluster, synod_log):
+    log = synod_log
+    removed = log.append("removed").last_index
+    expire(synod_cluster, log, "removed")
+    log.append("kept")
+    first = advice(r"begins at index (\d+).*without them, read from there", lambda: list(log.read(1)))
+    assert texts(log.read(first)) == texts(log.read(1, retained_only=True)) == ["kept"]
+    log.checkpoints.save(removed, b"the state")
+    index = advice(r"load the checkpoint at index (\d+) and read the entries after it", lambda: list(log.read(1)))
     assert (log.checkpoints.fetch(index)[1], texts(log.read(index + 1))) == (b"the state", ["kept"])
 
 
