@@ -9,12 +9,16 @@ use axum::body::Body;
 use axum::http::{HeaderValue, Response, header};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use prost::Message;
 use std::convert::Infallible;
+use std::io::{self, Write};
 use std::sync::Arc;
-use synod_proto::json::Json;
+use synod_proto::json::{Encoded, Json, Shape};
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::subscribe_response::Event;
-use synod_proto::v1::{Failure, FirstRetained, SubscribeRequest, SubscribeResponse, WatchTableRequest};
+use synod_proto::v1::{
+    Entry, Failure, FirstRetained, SubscribeRequest, SubscribeResponse, WatchTableRequest,
+};
 
 /// A comment, which tells a client that the connection works.
 const HEARTBEAT: &str = ": alive\n\n";
@@ -42,29 +46,41 @@ pub(super) async fn subscribe(service: &Service, request: ApiRequest) -> ApiResu
     Ok(response(messages, move |message| entry_events(&message, is_filtered).into()))
 }
 
-fn entry_events(message: &SubscribeResponse, is_filtered: bool) -> String {
+fn entry_events(message: &SubscribeResponse, is_filtered: bool) -> Vec<u8> {
     let SubscribeResponse { entries, redacted, through, position, event } = message;
-    let mut text = String::new();
+    let mut text = Vec::new();
     // First, and without an id: the ids of this message count them as delivered.
     for entry in redacted {
-        text.push_str(&format!("event: redacted\n{}", data(entry)));
+        text.extend(format!("event: redacted\n{}", data(entry)).as_bytes());
     }
-    for entry in entries {
-        text.push_str(&format!("id: {}@{position}\n{}", entry.index, data(entry)));
-    }
+    write_entries(&mut text, entries, position)
+        .expect("an entry has a JSON form, and writing to memory cannot fail");
     match event {
         // With an id, a client that began at the tail and has no entry yet resumes here, and not at a later tail.
         Some(Event::CaughtUp(caught_up)) => {
-            text.push_str(&format!("event: caught-up\nid: @{position}\n{}", data(caught_up)))
+            text.extend(format!("event: caught-up\nid: @{position}\n{}", data(caught_up)).as_bytes())
         }
-        Some(Event::Heartbeat(_)) => text.push_str(HEARTBEAT),
+        Some(Event::Heartbeat(_)) => text.extend(HEARTBEAT.as_bytes()),
         None => {}
     }
     // Without a filter, progress is news only after a gap.
     if (is_filtered || event.is_none()) && *through > entries.last().map_or(0, |entry| entry.index) {
-        text.push_str(&progress_event(&format!("@{position}"), *through));
+        text.extend(progress_event(&format!("@{position}"), *through).as_bytes());
     }
     text
+}
+
+/// Writes the events of a page in place. With temporary strings for each entry, concurrent subscriptions contend for the allocator.
+fn write_entries(text: &mut Vec<u8>, entries: &[Entry], position: &str) -> io::Result<()> {
+    let (shape, mut encoded) = (Shape::of::<Entry>(), Vec::new());
+    for entry in entries {
+        encoded.clear();
+        entry.encode_raw(&mut encoded);
+        write!(text, "id: {}@{position}\ndata: ", entry.index)?;
+        serde_json::to_writer(&mut *text, &Encoded { shape, bytes: &encoded })?;
+        text.extend_from_slice(b"\n\n");
+    }
+    Ok(())
 }
 
 /// Sends an event for each row. The id of a progress event is `INDEX@LOG`, so that no client resumes in a restored log.
