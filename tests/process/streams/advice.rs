@@ -45,11 +45,16 @@ impl Shop {
 
     /// Checks that the reader has got each entry once.
     async fn close(self) {
+        self.close_without(&[]).await;
+    }
+
+    /// As [`Shop::close`], in a log with these system entries, which no plain reader gets.
+    async fn close_without(self, system_entries: &[u64]) {
         let last = self.append("last").await;
         self.client.append("end").await.unwrap();
         assert_eq!(
             tokio::time::timeout(TIMEOUT, self.reader).await.unwrap().unwrap(),
-            Vec::from_iter(1..=last)
+            Vec::from_iter((1..=last).filter(|index| !system_entries.contains(index)))
         );
         drop(self.cluster);
     }
@@ -220,9 +225,10 @@ async fn many_added_types_beside_a_far_timer() {
         expected.push(shop.append(&types[release]).await);
         assert_eq!(work_off(&shop.queue, 0).await, expected);
     }
+    let marker = shop.append("other").await + 1;
     shop.queue.retry(&[timer]).await.unwrap();
     assert_eq!(claim_one(&shop.queue).await.entry.index, timer);
-    shop.close().await;
+    shop.close_without(&[marker]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -232,7 +238,7 @@ async fn a_full_disk() {
         let (mounts, mut volume) = (Mounts::new(), std::path::PathBuf::new());
         let cluster = Cluster::start_with(1, |member| {
             volume.clone_from(&member.data_dir);
-            member.data_dir = mounts.mount_tmpfs(&volume, 48);
+            member.data_dir = mounts.mount_tmpfs(&volume, 96);
         })
         .await;
         cluster.form().await;
@@ -257,7 +263,7 @@ async fn a_full_disk() {
         assert_eq!(work_off(&shop.queue, 0).await, [3]);
         until("there is space", || async {
             let free = shop.cluster.members[0].metric("synod_disk_free_bytes");
-            if free > 28 << 20 { Ok(()) } else { Err(free) }
+            if free > 36 << 20 { Ok(()) } else { Err(free) }
         })
         .await;
         until("appends resume", || shop.client.append("retried")).await;
