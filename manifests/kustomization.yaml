@@ -1,4 +1,4 @@
-# Everything that install.yaml has, as a base for kustomize. docs/guides/deploy.md has an overlay.
+# Everything that install.yaml has, as a base for kustomize. docs/operate/deploy.md has an overlay.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:

@@ -1,5 +1,5 @@
 # What the operator needs in a namespace that denies by default. Its members need `spec.networkPolicy` of their
-# PaxosCluster: docs/guides/deploy.md, "Platform requirements".
+# PaxosCluster: docs/operate/deploy.md, "Platform requirements".
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -7,7 +7,7 @@ lint:
   except:
     # The services are `Log` and `Queues`, as etcd's are `KV` and `Lease`.
     - SERVICE_SUFFIX
-  # Only members speak it, and docs/protocol.md describes it.
+  # Only members speak it, and docs/design/protocol.md describes it.
   ignore: [proto/synod/peer]
   # Several of the administrator's RPCs return the same status, or share their messages with `Cluster`.
   ignore_only:

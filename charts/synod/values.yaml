@@ -82,11 +82,11 @@ priorityClassName: ""
 # More environment variables for the operator, as in a container.
 extraEnv: []
 
-# docs/guides/monitor.md. The first two need the Prometheus operator.
+# docs/operate/monitor.md. The first two need the Prometheus operator.
 monitoring:
   # A PodMonitor for the members, a Service and a ServiceMonitor for the operator.
   scrape: false
-  # A PrometheusRule. Each alert has a page in docs/runbooks.
+  # A PrometheusRule. Each alert has a page in docs/operate/runbooks.
   alerts: false
   # A ConfigMap with a Grafana dashboard.
   dashboard: false
@@ -97,5 +97,5 @@ monitoring:
   # Labels by which your Grafana finds dashboards.
   dashboardLabels:
     grafana_dashboard: "1"
-  # Base URL of the runbooks that the alerts link to: a copy of docs/runbooks.
-  runbooks: docs/runbooks
+  # Base URL of the runbooks that the alerts link to: a copy of docs/operate/runbooks.
+  runbooks: docs/operate/runbooks

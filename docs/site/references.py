@@ -31,7 +31,7 @@ SDK_PAGE = """# SDK API reference
 | TypeScript | [`@synod/client`](../api/typescript/modules/index.html) | TypeDoc | [README](../sdk/typescript/index.md) |
 | Go | [`synod.dev/sdk/go`](go.md) | `go doc` | [README](../sdk/go/index.md) |
 
-The first three have their own search. [The SDK contract](../docs/sdk-contract.md) has the guarantees that all four share.
+The first three have their own search. [The SDK contract](../docs/reference/sdk-contract.md) has the guarantees that all four share.
 """
 
 
@@ -188,7 +188,7 @@ def parameter_row(parameter: Schema) -> list[str]:
 
 def http(document: Schema) -> Iterator[str]:
     """Yields a section for each operation and each schema of an OpenAPI document."""
-    yield "Every member serves this as `/openapi.json`. The [API overview](../docs/socket.md#with-curl) has examples."
+    yield "Every member serves this as `/openapi.json`. The [API overview](../docs/reference/api.md#with-curl) has examples."
     yield "## Requests"
     for path, operations in document["paths"].items():
         for method, operation in operations.items():

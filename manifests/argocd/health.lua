@@ -1,4 +1,4 @@
--- The health of a PaxosCluster for Argo CD, which passes the object as `obj`. See docs/guides/gitops.md.
+-- The health of a PaxosCluster for Argo CD, which passes the object as `obj`. See docs/operate/gitops.md.
 -- Argo CD loads no string library by default, so none is used.
 
 local status = obj.status or {}

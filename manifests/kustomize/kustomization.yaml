@@ -1,5 +1,5 @@
 # Makes kustomize treat a PaxosCluster like a StatefulSet. Copy this folder, and list it under `components` in the
-# kustomization that has the PaxosCluster. See docs/guides/gitops.md.
+# kustomization that has the PaxosCluster. See docs/operate/gitops.md.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 configurations: [fields.yaml]

@@ -129,7 +129,7 @@ impl Error {
     }
 
     /// What to report to the user if the API server or an object's owner rejects a write. An immediate retry is
-    /// useless then, but everything else continues. docs: operator-rules.md, "Template".
+    /// useless then, but everything else continues. docs: design/operator-rules.md, "Template".
     pub fn rejection(&self) -> Option<Rejection> {
         let (reason, message) = match self {
             Error::Template(_) => (Reason::InvalidTemplate, self.to_string()),

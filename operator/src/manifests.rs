@@ -165,7 +165,7 @@ fn cluster_scoped_metadata(name: &str) -> Value {
 }
 
 /// The operator's permissions in the namespaces that it watches. No wildcards, no exec, no listing of Secrets.
-/// docs: operator-rules.md, "Rights".
+/// docs: design/operator-rules.md, "Rights".
 pub fn rbac_rules() -> Value {
     let rule = |group: &str, resources: &[&str], verbs: &[&str]| json!({ "apiGroups": [group], "resources": resources, "verbs": verbs });
     json!([

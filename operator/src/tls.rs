@@ -1,7 +1,7 @@
 //! The certificates of a cluster with managed TLS: its CA, one for each ordinal, and the operator's client certificate.
 //!
 //! Certificates separate clusters, since each cluster has its own CA. Members are identified by member id, never by
-//! certificate. docs: operator-rules.md, "TLS"; security.md, "Who is trusted".
+//! certificate. docs: design/operator-rules.md, "TLS"; reference/security.md, "Who is trusted".
 
 use std::net::Ipv4Addr;
 use std::ops::Range;
@@ -21,7 +21,7 @@ use crate::model::names::ClusterName;
 const CA_LIFETIME: Duration = Duration::days(3650);
 /// Validity of a member's certificate, which is renewed after two thirds of that time.
 const MEMBER_LIFETIME: Duration = Duration::days(90);
-/// Validity of the operator's client certificate. docs: operator-rules.md, "TLS".
+/// Validity of the operator's client certificate. docs: design/operator-rules.md, "TLS".
 const OPERATOR_LIFETIME: Duration = Duration::hours(24);
 /// Largest expected difference between clocks: certificates are valid from this long before they are issued.
 const MAX_CLOCK_SKEW: Duration = Duration::hours(1);

@@ -1,4 +1,4 @@
-//! The operator's metrics as it serves them: docs/metrics.md lists them, and the alerts and the dashboard name
+//! The operator's metrics as it serves them: docs/reference/metrics.md lists them, and the alerts and the dashboard name
 //! only those that exist.
 
 #[path = "../../tests/process/monitoring/live.rs"]

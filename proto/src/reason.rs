@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use tonic::Code;
 
-/// What a client does after an error (docs: sdk-contract.md, "Which errors are final").
+/// What a client does after an error (docs: reference/sdk-contract.md, "Which errors are final").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetryClass {
     /// It usually passes by itself: a request is retried until its timeout, and a long-running client without a limit.

@@ -1,4 +1,4 @@
-//! The table of reasons in docs/guides/troubleshooting.md, made from `errors.proto`.
+//! The table of reasons in docs/operate/troubleshooting.md, made from `errors.proto`.
 
 use crate::RetryClass;
 use crate::v1::{Outcome, Reason};

@@ -8,7 +8,7 @@ const END_MARK: &str = "<!-- reasons end -->";
 
 #[test]
 fn the_table_of_reasons_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/troubleshooting.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operate/troubleshooting.md");
     let text = std::fs::read_to_string(&path).unwrap();
     let (before, rest) = text.split_once(START_MARK).expect("troubleshooting.md has the mark");
     let (found, after) = rest.split_once(END_MARK).expect("troubleshooting.md has the end mark");

@@ -192,7 +192,7 @@ async fn append_of_version_0_1_0_is_rejected() {
     );
 }
 
-/// docs: reliability.md, fault 53: malformed protobuf ends its request, not the member.
+/// docs: reference/reliability.md, fault 53: malformed protobuf ends its request, not the member.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn malformed_messages() {
@@ -347,7 +347,7 @@ async fn data_directories() {
     assert!(stderr(&output).contains("cannot be used"), "{}", stderr(&output));
 }
 
-/// docs: reliability.md, fault 11: a full disk rejects appends with a clear error, and reads continue.
+/// docs: reference/reliability.md, fault 11: a full disk rejects appends with a clear error, and reads continue.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn full_disk() {
@@ -369,7 +369,7 @@ async fn full_disk() {
     assert_eq!(cluster.members[0].client().tail(Consistency::Linearizable).await.unwrap(), 1);
 }
 
-/// docs: reliability.md, fault 8: when a write fails, the process ends and says what to do. The disk is a
+/// docs: reference/reliability.md, fault 8: when a write fails, the process ends and says what to do. The disk is a
 /// small one in its own mount namespace.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

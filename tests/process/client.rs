@@ -133,7 +133,7 @@ async fn subscriptions_honor_start_and_end() {
     assert_eq!(live.recv().await.unwrap().unwrap().index, 6);
 }
 
-/// docs: reliability.md, faults 38 and 42: a subscription that starts beyond the tail waits, also across a crash of the
+/// docs: reference/reliability.md, faults 38 and 42: a subscription that starts beyond the tail waits, also across a crash of the
 /// only member, which loses nothing.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -96,7 +96,7 @@ fn interrupt(mut dev: Child) {
     assert!(dev.wait().unwrap().success());
 }
 
-/// A complete cluster on one machine, with a socket for each replica (docs: guides/start.md).
+/// A complete cluster on one machine, with a socket for each replica (docs: start/quickstart.md).
 #[test]
 fn dev_runs_a_cluster() {
     let dir = tempfile::tempdir().unwrap();
@@ -292,7 +292,7 @@ const LOG_COMMANDS: [&[&str]; 12] = [
     &["checkpoint", "fetch", "-"],
 ];
 
-/// docs: guides/troubleshooting.md, "Commands": a member that is paused, and a socket that is missing.
+/// docs: operate/troubleshooting.md, "Commands": a member that is paused, and a socket that is missing.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn unreachable_member_differs_from_rejection() {

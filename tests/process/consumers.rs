@@ -1,4 +1,4 @@
-//! Consumers: durable named positions that hold back trimming (docs: socket.md, "Consumers").
+//! Consumers: durable named positions that hold back trimming (docs: reference/api.md, "Consumers").
 
 use crate::common::append_numbers;
 use crate::common::{Cluster, Member, binary, stderr, until};
@@ -39,7 +39,7 @@ fn consumer_rows(consumers: &[Consumer]) -> Vec<(&str, u64, u64)> {
     consumers.iter().map(|consumer| (consumer.name.as_str(), consumer.index, consumer.lag)).collect()
 }
 
-/// docs: socket.md, "Consumers": a position is the same at every member and never moves back.
+/// docs: reference/api.md, "Consumers": a position is the same at every member and never moves back.
 #[tokio::test(flavor = "multi_thread")]
 async fn positions_are_durable_and_only_advance() {
     let mut cluster = Cluster::start_formed(3).await;
@@ -73,7 +73,7 @@ async fn positions_are_durable_and_only_advance() {
     assert_eq!(consumer_rows(&list.consumers), [("b", 9, 11)]);
 }
 
-/// Invalid input never reaches the log, and each rejection has a reason (docs: docs/socket.md).
+/// Invalid input never reaches the log, and each rejection has a reason (docs: reference/api.md).
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn rejections_have_reasons() {
@@ -99,7 +99,7 @@ async fn rejections_have_reasons() {
     assert_eq!(consumers.register("c1").await.unwrap(), 0);
 }
 
-/// docs: protocol.md, "Snapshots": the log is trimmed only as far as the slowest consumer allows.
+/// docs: design/protocol.md, "Snapshots": the log is trimmed only as far as the slowest consumer allows.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn the_slowest_consumer_holds_back_the_trim() {

@@ -1,4 +1,4 @@
-//! A damaged slot record that no peer can repair affects only the requests that need it (docs: storage.md, "The tag index").
+//! A damaged slot record that no peer can repair affects only the requests that need it (docs: design/storage.md, "The tag index").
 
 use crate::common::{Cluster, TIMEOUT, command, until};
 use crate::scrub::{flip_bits, segments};

@@ -1,5 +1,5 @@
 //! Disks that are really full: appends are rejected, reads and trimming continue, and nothing is lost
-//! (docs: reliability.md, fault 11).
+//! (docs: reference/reliability.md, fault 11).
 
 use crate::common::mounts::{Filler, Mounts, free_bytes};
 use crate::common::{Cluster, Member, free_address, id, read_retained, stderr, until};
@@ -117,7 +117,7 @@ async fn set_retention(cluster: &Cluster, bytes: u64) {
     assert!(output.status.success(), "{}", stderr(&output));
 }
 
-/// docs: reliability.md, fault 11, all of it: first a warning, then rejections at every door, while
+/// docs: reference/reliability.md, fault 11, all of it: first a warning, then rejections at every door, while
 /// reads, retention and settings continue; and appends work again when there is space, from a larger
 /// volume or from a trim.
 #[tokio::test(flavor = "multi_thread")]
@@ -183,7 +183,7 @@ async fn full_disks_reject_appends_only() {
     }
 }
 
-/// docs: storage.md, "A full disk": a log without a retention fills its disks; lowering the retention makes
+/// docs: design/storage.md, "A full disk": a log without a retention fills its disks; lowering the retention makes
 /// room, although not a byte can be appended.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -1,5 +1,5 @@
 //! A quorum is lost permanently after the log continued beyond a checkpoint: the application's state is
-//! recovered as well (docs: guides/recover.md).
+//! recovered as well (docs: operate/recover.md).
 
 use crate::common::{Cluster, Member, command, stderr, until};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Resident memory of real members in situations that once had no bound (docs: reliability.md, "Bounds").
+//! Resident memory of real members in situations that once had no bound (docs: reference/reliability.md, "Bounds").
 //!
 //! `SYNOD_MEMORY_SECONDS` sets how long the disk hangs, `SYNOD_MEMORY_KEYS` the number of keys in each
 //! snapshot; with either, the test prints its measurements.
@@ -12,7 +12,7 @@ use std::time::Duration;
 use synod_client::{AppendOptions, Deduplication, IdempotencyKey};
 use tokio::task::JoinSet;
 
-/// Largest resident memory of a member, in bytes (docs: reliability.md).
+/// Largest resident memory of a member, in bytes (docs: reference/reliability.md).
 const MEMORY: u64 = 256 << 20;
 const CLIENTS: usize = 16;
 const ENTRY: usize = 500_000;

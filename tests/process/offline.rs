@@ -105,7 +105,7 @@ fn export_warns_of_entries_that_it_leaves_out() {
     assert!(warning.contains("up to index 4, but those after index 3 are not exported"), "{warning}");
 }
 
-/// reliability.md, fault 4: damage is found and named, and never exported.
+/// reference/reliability.md, fault 4: damage is found and named, and never exported.
 #[test]
 fn damage_is_named_and_never_exported() {
     let dir = create_data_dir(&[2]);
@@ -118,7 +118,7 @@ fn damage_is_named_and_never_exported() {
     assert!(!String::from_utf8(exported.stdout).unwrap().contains("two"));
 }
 
-/// reliability.md, fault 5: a damaged snapshot is named, and no new log begins with it. Everything else is
+/// reference/reliability.md, fault 5: a damaged snapshot is named, and no new log begins with it. Everything else is
 /// shown, and the member continues without it.
 #[test]
 #[ignore = "suite: process"]
@@ -257,7 +257,7 @@ fn every_segment_is_checked_and_damage_is_named() {
     assert!(exported.contains(second) && exported.contains("`synod admin fsck "), "{exported}");
 }
 
-/// docs: protocol.md, "Disaster recovery": a dry run first, an attestation for each missing voter, an
+/// docs: design/protocol.md, "Disaster recovery": a dry run first, an attestation for each missing voter, an
 /// untouched source, and a cluster of one that continues from the recovered log.
 #[test]
 #[ignore = "suite: process"]

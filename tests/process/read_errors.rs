@@ -1,5 +1,5 @@
 //! Reads that fail temporarily although no byte is damaged: no member ends because of an old slot record, none is
-//! marked as damaged permanently, and requests have their responses in the end (docs: reliability.md, fault 4).
+//! marked as damaged permanently, and requests have their responses in the end (docs: reference/reliability.md, fault 4).
 
 use crate::common::long_timeout;
 use crate::common::{Cluster, Member, preload, until};

@@ -1,5 +1,5 @@
-//! The scrubber finds damage on a running member's disk before the data is needed (docs: storage.md, "The
-//! scrubber"; reliability.md, fault 4).
+//! The scrubber finds damage on a running member's disk before the data is needed (docs: design/storage.md, "The
+//! scrubber"; reference/reliability.md, fault 4).
 
 use crate::common::long_timeout;
 use crate::common::{Cluster, Member, stderr, until};

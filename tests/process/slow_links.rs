@@ -1,5 +1,5 @@
 //! Real processes on links of a few megabytes per second, with entries of one megabyte
-//! (docs: reliability.md, "Slow links").
+//! (docs: reference/reliability.md, "Slow links").
 
 use crate::common::throttled_link::ThrottledLink;
 use crate::common::{Cluster, free_address, until};
@@ -67,7 +67,7 @@ fn total_bytes_sent(links: &[ThrottledLink]) -> u64 {
     links.iter().map(ThrottledLink::bytes_transferred).sum()
 }
 
-/// Property: every value crosses a narrow link once (docs: reliability.md, "Slow links"; in the reported
+/// Property: every value crosses a narrow link once (docs: reference/reliability.md, "Slow links"; in the reported
 /// case, 17 to 22 bytes were sent for each acknowledged one).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: process"]
@@ -90,7 +90,7 @@ async fn a_value_crosses_a_narrow_link_once() {
 }
 
 /// Property: with large undecided values on narrow links, a new leader is elected, and its log contains
-/// what was acknowledged (docs: reliability.md, "Slow links"; in the reported case, there was none within
+/// what was acknowledged (docs: reference/reliability.md, "Slow links"; in the reported case, there was none within
 /// 60 and 90 s).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: process"]

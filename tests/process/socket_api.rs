@@ -78,7 +78,7 @@ async fn subscribe_range(member: &Member, start: Start, end: End) -> Vec<Subscri
     messages.try_collect().await.unwrap()
 }
 
-/// docs: socket.md, "Subscribing": begins with the first entry that has this time or a later
+/// docs: reference/api.md, "Subscribing": begins with the first entry that has this time or a later
 /// one, wherever it is.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

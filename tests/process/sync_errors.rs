@@ -1,4 +1,4 @@
-//! Failed syncs of checkpoints (docs: reliability.md, fault 8). `sidecar/member/tests/disk_faults.rs` has those of the log.
+//! Failed syncs of checkpoints (docs: reference/reliability.md, fault 8). `sidecar/member/tests/disk_faults.rs` has those of the log.
 
 use crate::common::{Cluster, preload, until};
 use std::fs;

@@ -1,4 +1,4 @@
-# The alerts of Synod. Each has a page in docs/runbooks, and its tests in tests/process/monitoring/alerts.yaml.
+# The alerts of Synod. Each has a page in docs/operate/runbooks, and its tests in tests/process/monitoring/alerts.yaml.
 # The chart makes a PrometheusRule of them (monitoring.rules); a Prometheus without operator reads this file.
 groups:
   - name: synod

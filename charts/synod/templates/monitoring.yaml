@@ -89,5 +89,5 @@ metadata:
     {{- end }}
 data:
   synod.json: |-
-    {{- .Files.Get "files/dashboard.json" | trim | replace "docs/runbooks" $monitoring.runbooks | nindent 4 }}
+    {{- .Files.Get "files/dashboard.json" | trim | replace "docs/operate/runbooks" $monitoring.runbooks | nindent 4 }}
 {{- end }}

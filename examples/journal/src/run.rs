@@ -125,7 +125,7 @@ fn save_and_print(summary: &Summary, state: Option<&Path>) -> anyhow::Result<()>
 mod tests {
     use super::*;
 
-    /// docs: architecture.md, "Vocabulary": an index has no gaps, so state and index can be saved together.
+    /// docs: design/architecture.md, "Vocabulary": an index has no gaps, so state and index can be saved together.
     #[test]
     fn a_summary_survives_its_file() {
         let folder = std::env::temp_dir().join(format!("journal-{}", std::process::id()));

@@ -282,7 +282,7 @@ pub enum PluginError {
 }
 
 impl PluginError {
-    /// The exit code; those of commands in the pods are passed on (docs: guides/troubleshooting.md, "Commands").
+    /// The exit code; those of commands in the pods are passed on (docs: operate/troubleshooting.md, "Commands").
     pub fn code(&self) -> u8 {
         match self {
             PluginError::Exit(code) => *code,

@@ -226,7 +226,7 @@ fn survivors(name: &str, log: &str, responses: &[Response]) -> Result<Vec<String
         ),
         (_, true) => format!(
             "no pod of {name} has a usable disk of this log. If no volume can come back, restore a backup: \
-             docs/guides/recover.md, \"Restore a backup\""
+             docs/operate/recover.md, \"Restore a backup\""
         ),
     })
 }

@@ -9,7 +9,7 @@ use super::{Cluster, ClusterArgs, PluginError};
 use synod_operator::crd::Reason;
 
 /// The page that explains every reason. Its advice is what this command prints.
-const TROUBLESHOOTING_PAGE: &str = include_str!("../../../docs/guides/troubleshooting.md");
+const TROUBLESHOOTING_PAGE: &str = include_str!("../../../docs/operate/troubleshooting.md");
 
 /// The bad status of each condition and its effect, worst first.
 const PROBLEMS: [(&str, &str, &str); 9] = [
@@ -246,7 +246,7 @@ mod tests {
         for name in Reason::VARIANTS.iter().map(|reason| reason.as_str()) {
             assert!(
                 TROUBLESHOOTING_PAGE.contains(&format!("`{name}`")),
-                "docs/guides/troubleshooting.md lacks {name}"
+                "docs/operate/troubleshooting.md lacks {name}"
             );
         }
         assert!(!TROUBLESHOOTING_PAGE.contains("| the same |"), "a row is shown without the one before it");

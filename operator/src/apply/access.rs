@@ -1,5 +1,5 @@
 //! Publishes the log's address and CA bundle to the namespaces of its clients.
-//! docs: operator-rules.md, "Remote access".
+//! docs: design/operator-rules.md, "Remote access".
 //!
 //! Nothing here fails a reconcile: a namespace that cannot be written must not delay the repair of the log.
 

@@ -1,5 +1,5 @@
 //! Maintains the two Secrets of a cluster with managed TLS: the CA's, which no pod mounts, and the one with a certificate
-//! and key for each ordinal. docs: operator-rules.md, "TLS".
+//! and key for each ordinal. docs: design/operator-rules.md, "TLS".
 //!
 //! The CA is rotated in three steps, each after every member has completed the previous one: add the new CA to the trust
 //! bundle; reissue all certificates from it; remove the old CA from the bundle. The second step also waits for remote

@@ -1,5 +1,5 @@
 //! Applies the retention, the queues and the schedules, as far as the review permits.
-//! docs: operator-rules.md, "Changes that wait".
+//! docs: design/operator-rules.md, "Changes that wait".
 //!
 //! This is no step of the plan, and fails no reconcile: a change that waits or is rejected must not delay the repair of the log.
 

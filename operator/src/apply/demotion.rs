@@ -1,4 +1,4 @@
-//! Demotes a log that was down while another one took over. docs: operator-rules.md, "Backup and restore".
+//! Demotes a log that was down while another one took over. docs: design/operator-rules.md, "Backup and restore".
 
 use kube::ResourceExt;
 

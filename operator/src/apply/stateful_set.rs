@@ -102,7 +102,7 @@ pub(super) async fn write(
 }
 
 /// Whether a roll that only an operator upgrade causes must wait for a rollout slot. Takes a slot if one is free.
-/// docs: operator-rules.md, "Objects it owns".
+/// docs: design/operator-rules.md, "Objects it owns".
 fn awaits_rollout_slot(
     applier: &Applier<'_>,
     observation: &Observation,

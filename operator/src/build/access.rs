@@ -1,5 +1,5 @@
 //! The objects for remote clients: the members' access file, the connection ConfigMaps, the external Service and the
-//! network rules. docs: operator-rules.md, "Remote access".
+//! network rules. docs: design/operator-rules.md, "Remote access".
 
 use serde_json::{Value, json};
 
@@ -19,7 +19,7 @@ pub(super) const API_DIR: &str = "/etc/synod/api";
 /// Ports of the API server: that of its Service and its usual own. Network plugins differ in which one they compare.
 const API_SERVER_PORTS: [u16; 2] = [443, 6443];
 
-/// The members' access file (docs: remote-access.md, "The access file"). Its `version` is a hash of the rest, and of the
+/// The members' access file (docs: reference/remote-access.md, "The access file"). Its `version` is a hash of the rest, and of the
 /// external names: the kubelet refreshes the file and the certificates together.
 pub(crate) fn access_file(name: &ClusterName, rules: &AccessRules) -> Value {
     // Without `issuer`, a member takes it from its own token. It differs between platforms.

@@ -1,5 +1,5 @@
 //! What members need to reach an archive: the backup file, the Secrets and the network rules.
-//! docs: operator-rules.md, "Backup and restore".
+//! docs: design/operator-rules.md, "Backup and restore".
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The claim templates of the StatefulSet, and whether a PVC still matches the spec. docs: operator-rules.md, "Storage migration".
+//! The claim templates of the StatefulSet, and whether a PVC still matches the spec. docs: design/operator-rules.md, "Storage migration".
 
 use std::collections::BTreeSet;
 

@@ -116,7 +116,7 @@ pub fn obsolete_objects(desired: &Desired) -> Vec<(Kind, String)> {
 }
 
 /// Number of ordinals whose pods may exist before the next reconcile. Their certificates are
-/// issued in advance. docs: operator-rules.md, "TLS": a certificate exists before its pod.
+/// issued in advance. docs: design/operator-rules.md, "TLS": a certificate exists before its pod.
 pub fn provisioned_ordinal_count(desired: &Desired, size: u32) -> u32 {
     desired.replicas.max(desired.max_voters).max(size.saturating_add(1)).min(crate::model::names::MAX_MEMBERS)
 }

@@ -3,7 +3,7 @@
 //! The sidecar is the first init container with `restartPolicy: Always`, so that none of the user's init
 //! containers can keep the voter from starting. If the template has no containers, the sidecar is the only
 //! ordinary one. Only the sidecar is hardened: the application runs as it would in a StatefulSet, apart from the
-//! [`template_adjustments`]. docs: operator-rules.md, "Pod".
+//! [`template_adjustments`]. docs: design/operator-rules.md, "Pod".
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! Adds the proxy to the pod of a remote client. `kubectl synod inject` and the admission policy are both made from these
-//! parts. docs: remote-access.md, "Injection".
+//! parts. docs: reference/remote-access.md, "Injection".
 
 use serde_json::{Value, json};
 

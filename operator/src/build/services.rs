@@ -96,7 +96,7 @@ fn dns_ports() -> Value {
 }
 
 /// The application's rules, and those for the peers, the operator, remote clients and the health
-/// port. docs: operator-rules.md, "Network".
+/// port. docs: design/operator-rules.md, "Network".
 pub(super) fn network_policy(desired: &Desired) -> Option<Object> {
     // With an empty list, only the members and the operator have access.
     let AppNetworkPolicy { app_ingress, app_egress, issuer_egress, backup_egress } =

@@ -13,7 +13,7 @@ use crate::validate::Desired;
 use super::{Kind, Object, claims, metadata, pod, selector};
 
 /// The StatefulSet at the size that the plan chose. `existing` is the volumeClaimTemplate of an existing StatefulSet: it is
-/// immutable, so PVCs are patched one by one (docs: operator-rules.md, rule 11).
+/// immutable, so PVCs are patched one by one (docs: design/operator-rules.md, rule 11).
 pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>) -> Object {
     // Every field is named, so that a new one must be used here or in the pod, or be
     // listed as used elsewhere.
@@ -89,7 +89,7 @@ pub(crate) fn update_strategy(has_fallback: bool) -> Value {
 }
 
 /// The disruption budget: drains and other evictions must leave `min_available` voting
-/// pods. docs: operator-rules.md, "Budget".
+/// pods. docs: design/operator-rules.md, "Budget".
 pub fn disruption_budget(desired: &Desired, min_available: u32) -> Object {
     let name = desired.name.name.clone();
     let mut labels = selector(&desired.name);

@@ -1,6 +1,6 @@
 //! What the watches have reported: a version stamp for each object, and a change count for each cluster. A reconcile
 //! compares the stamp with the one that its own write left, so a changed or deleted object is restored at once, and an
-//! unchanged one costs no request. docs: operator-rules.md, "Objects it owns".
+//! unchanged one costs no request. docs: design/operator-rules.md, "Objects it owns".
 
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};

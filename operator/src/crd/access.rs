@@ -1,4 +1,4 @@
-//! `spec.access`: who may use the log from outside its own pods. docs: remote-access.md, "On Kubernetes".
+//! `spec.access`: who may use the log from outside its own pods. docs: reference/remote-access.md, "On Kubernetes".
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! `spec.backup` and `spec.restoreFrom`, and their status. docs: operator-rules.md, "Backup and restore".
+//! `spec.backup` and `spec.restoreFrom`, and their status. docs: design/operator-rules.md, "Backup and restore".
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use kube::KubeSchema;

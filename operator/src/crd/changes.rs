@@ -1,4 +1,4 @@
-//! `status.changes`: the changes of the spec that wait. docs: operator-rules.md, "Changes that wait".
+//! `status.changes`: the changes of the spec that wait. docs: design/operator-rules.md, "Changes that wait".
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What happens when each field of the spec is edited. docs: operator-rules.md, "Changes that wait".
+//! What happens when each field of the spec is edited. docs: design/operator-rules.md, "Changes that wait".
 
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinition, JSON, JSONSchemaProps, JSONSchemaPropsOrArray,

@@ -1,4 +1,4 @@
-//! `spec.history` and `status.history`. docs: operator-rules.md, "Tiering".
+//! `spec.history` and `status.history`. docs: design/operator-rules.md, "Tiering".
 
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};

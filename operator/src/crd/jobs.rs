@@ -1,4 +1,4 @@
-//! `spec.queues`, `spec.schedules` and their status. docs: operator-rules.md, "Queues and schedules".
+//! `spec.queues`, `spec.schedules` and their status. docs: design/operator-rules.md, "Queues and schedules".
 
 use std::collections::BTreeMap;
 

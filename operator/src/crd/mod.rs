@@ -4,7 +4,7 @@
 //! rules; [`crate::validate`] checks the rest. The pod template stays raw JSON, so fields that this operator does not know
 //! reach the pods unchanged.
 //!
-//! docs: operator-rules.md, "PaxosCluster".
+//! docs: design/operator-rules.md, "PaxosCluster".
 
 // The schema derive copies each type into a private scope, where `pub` is unreachable.
 #![allow(unreachable_pub)]

@@ -1,5 +1,5 @@
 //! The custom resource `PaxosRecovery`: a user's request for disaster recovery after the permanent loss of a quorum.
-//! docs: operator-rules.md, rule 13.
+//! docs: design/operator-rules.md, rule 13.
 
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;

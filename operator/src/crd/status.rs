@@ -1,7 +1,7 @@
 //! `status` of a PaxosCluster: what the operator last observed, and why it waits.
 //!
 //! The log's configuration is the source of truth, and the status is a cache of it. The exceptions are `clusterId`,
-//! `bootstrap`, `restore` and `history.pinnedBackup`, which are written before they are used (docs: operator-rules.md, rule 1).
+//! `bootstrap`, `restore` and `history.pinnedBackup`, which are written before they are used (docs: design/operator-rules.md, rule 1).
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::KubeSchema;

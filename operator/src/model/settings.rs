@@ -4,7 +4,7 @@
 //! This is not [`synod_types::Settings`]: a resource sets only a part of those, in the units of its API, and
 //! the operator must not compare or change the rest.
 //!
-//! docs: operator-rules.md, rule 10.
+//! docs: design/operator-rules.md, rule 10.
 
 pub use synod_types::retention::Policy;
 

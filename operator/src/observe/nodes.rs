@@ -2,7 +2,7 @@
 //! of the existing nodes.
 //!
 //! According to Kubernetes, a node's host name label may differ from its name, so names are never compared
-//! with labels. docs: operator-rules.md, rule 8.
+//! with labels. docs: design/operator-rules.md, rule 8.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Finds a pod's zone, and whether it can be scheduled on a node that can use its volume. docs: operator-rules.md, rule 9.
+//! Finds a pod's zone, and whether it can be scheduled on a node that can use its volume. docs: design/operator-rules.md, rule 9.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -99,7 +99,7 @@ pub(super) async fn read_volume(ctx: &Context, name: Option<&str>) -> Option<Per
 /// The nodes, read once for all clusters that need them within a few seconds; `None` if the operator may not read them, in
 /// which case a user has to declare a node lost. If a pod's node is missing from the list, the node may be newer than the
 /// list, so it counts as gone only if it does not exist now either. While a member is `lost`, the nodes are always read
-/// again. docs: operator-rules.md, "Rights".
+/// again. docs: design/operator-rules.md, "Rights".
 pub(super) async fn list_nodes(
     ctx: &Context,
     pods: &BTreeMap<u32, ObservedPod>,

@@ -35,7 +35,7 @@ pub(super) async fn load_access(ctx: &Context, desired: &Desired) -> Result<(Acc
 }
 
 /// Credentials for the members of a cluster with managed TLS, newest first. During a CA rotation, the credentials that a
-/// member accepts show how far it is. docs: operator-rules.md, "TLS".
+/// member accepts show how far it is. docs: design/operator-rules.md, "TLS".
 fn managed_access(
     ctx: &Context,
     desired: &Desired,

@@ -1,7 +1,7 @@
 //! Phases 1 to 3: deletion and pause, the size of the StatefulSet, and the bootstrap.
 //!
 //! A cluster is bootstrapped once, from a member list that is recorded before any member is initialized. Disks that hold a
-//! log are adopted and never initialized again. docs: operator-rules.md, rules 4, 5, 13 and 14.
+//! log are adopted and never initialized again. docs: design/operator-rules.md, rules 4, 5, 13 and 14.
 
 use std::collections::BTreeSet;
 
@@ -186,7 +186,7 @@ fn complete_bootstrap(view: &View<'_>, cluster: ClusterId) -> Decision {
 ///
 /// If no member has confirmed the list, nothing can have been chosen, since a member promises nothing before that. So the
 /// list is abandoned: an empty one is recorded, and the members are reset. A lost majority, however, may have chosen entries
-/// among themselves, so the user has to decide. docs: operator-rules.md, rule 5.
+/// among themselves, so the user has to decide. docs: design/operator-rules.md, rule 5.
 fn abandon_if_member_lost(view: &View<'_>, members: &[(u32, MemberId)]) -> Decision {
     let observed = view.observed;
     let listed = |id: MemberId| members.iter().any(|(_, member)| *member == id);
@@ -260,7 +260,7 @@ fn record_new_list(view: &View<'_>) -> Decision {
 
 /// The status names a log but has no member list, because the log was adopted from its disks. A bootstrapped log needs
 /// nothing. If the bootstrap was interrupted, the list is taken from an initialized member. If there is none and all disks
-/// are still empty and in place, it is taken from the PVCs' annotations. docs: operator-rules.md, rules 5 and 14.
+/// are still empty and in place, it is taken from the PVCs' annotations. docs: design/operator-rules.md, rules 5 and 14.
 fn resume_adopted(view: &View<'_>, cluster: ClusterId) -> Decision {
     let observed = view.observed;
     if view.leader.is_some() {

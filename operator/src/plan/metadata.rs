@@ -1,5 +1,5 @@
 //! Phase 5: updates role labels, the disruption budget and the identity annotations of PVCs, before the step that relies on
-//! them. docs: operator-rules.md, "Budget".
+//! them. docs: design/operator-rules.md, "Budget".
 
 use crate::crd::Budget;
 use crate::model::names::MemberId;

@@ -6,7 +6,7 @@
 //!
 //! A pod has one PVC name, so a member's old volume must go before its new one can exist. The spare stands in meanwhile: the
 //! log never has fewer complete copies than the spec asks for, even if that is one. The other phases add and remove the
-//! spare, because [`crate::validate::Desired::replicas`] includes it. docs: operator-rules.md, "Storage migration".
+//! spare, because [`crate::validate::Desired::replicas`] includes it. docs: design/operator-rules.md, "Storage migration".
 
 use super::{BlockerKind, Decision, Step, View, scale_down, size};
 use crate::build::claims;

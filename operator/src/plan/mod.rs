@@ -1,7 +1,7 @@
 //! The planner: derives the single next step from the desired and the observed state. It has no client, clock or
 //! randomness.
 //!
-//! It evaluates these phases in order (docs: operator-rules.md, "Order of the plan"):
+//! It evaluates these phases in order (docs: design/operator-rules.md, "Order of the plan"):
 //!
 //! ```text
 //!  1 deleting or paused: status only                             (bootstrap)
@@ -108,7 +108,7 @@ impl Decision {
 }
 
 /// Id of a membership change. The same change planned again from the same version has the same id, so that a
-/// retry after a crash needs no memory. docs: operator-rules.md, rule 2.
+/// retry after a crash needs no memory. docs: design/operator-rules.md, rule 2.
 pub(crate) fn operation_id(cluster: ClusterId, version: u64, verb: &str, member: MemberId) -> Uuid {
     let mut hash = Sha256::new();
     hash.update(cluster.0);
@@ -159,7 +159,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
 
 /// The size with which the StatefulSet is written if the step does not change it. A new one is never created empty. If
 /// someone else scaled it up, it is lowered only as far as the last pod that may have the disk of a configured member.
-/// docs: operator-rules.md, rule 4.
+/// docs: design/operator-rules.md, rule 4.
 fn current_size(view: &View<'_>, decision: &Decision) -> u32 {
     let own = view.size();
     inject!(SizeRevertedBelowMembers, return own);

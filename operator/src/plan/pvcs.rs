@@ -1,5 +1,5 @@
 //! Patches of PVCs: ownership by `whenDeleted`, metadata, and expansion. They are planned in every state of the cluster,
-//! independently of the step, with or without a quorum. docs: operator-rules.md, rules 11 and 14.
+//! independently of the step, with or without a quorum. docs: design/operator-rules.md, rules 11 and 14.
 
 use crate::crd::WhenDeleted;
 use crate::model::observation::{ObservedPvc, Report, StorageChange};

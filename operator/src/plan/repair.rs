@@ -1,4 +1,4 @@
-//! Phase 6: restarts broken pods when that loses nothing, even without a quorum. docs: operator-rules.md, rules 8 and 9.
+//! Phase 6: restarts broken pods when that loses nothing, even without a quorum. docs: design/operator-rules.md, rules 8 and 9.
 
 use std::collections::BTreeSet;
 

@@ -1,6 +1,6 @@
 //! Phase 8: members whose disks are lost, empty or rolled back are removed from the configuration, and their ordinals start
 //! again with new ids. The removal acts as the fence: a PVC or a pod is deleted only afterwards.
-//! docs: operator-rules.md, rule 8.
+//! docs: design/operator-rules.md, rule 8.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
 //! Phase 3, while no volume has a log: decides whether the log is restored, created empty, or neither.
-//! docs: operator-rules.md, "Backup and restore".
+//! docs: design/operator-rules.md, "Backup and restore".
 
 use super::{Blocker, BlockerKind, Decision, Step, View, standby};
 use crate::build::backup_version;

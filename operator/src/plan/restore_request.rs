@@ -1,5 +1,5 @@
 //! What the restoring member is asked to do. The spec lasts, so a decision for one restore is an annotation that names it.
-//! docs: operator-rules.md, "Backup and restore".
+//! docs: design/operator-rules.md, "Backup and restore".
 
 use super::View;
 use crate::crd::{RestoreMode, RestoreStatus};

@@ -1,5 +1,5 @@
 //! Phase 10: restarts pods with an older revision, one at a time, through the eviction API; the leader comes last, after it
-//! has transferred leadership. docs: operator-rules.md, rule 9.
+//! has transferred leadership. docs: design/operator-rules.md, rule 9.
 
 use std::cmp::Reverse;
 
@@ -166,7 +166,7 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> Decision {
         // already counts this pod as down, and the quorum was checked above.
         return Decision::step(Step::DeletePod { ordinal, uid, force: false }, kind, ordinal);
     }
-    // A budget may never allow the eviction. docs: operator-rules.md, rule 12.
+    // A budget may never allow the eviction. docs: design/operator-rules.md, rule 12.
     let operation = Operation { kind, ordinal: Some(ordinal) };
     if view.is_overdue(Some(&operation))
         && let Decision::Do(step, _) = view.wait_if_rejected(scale_up::decide(view))
@@ -190,7 +190,7 @@ fn is_healthy_but_unreachable(view: &View<'_>, ordinal: u32) -> bool {
 /// Before the next pod is restarted, every voter must participate and be caught up, and every pod with the
 /// new revision must have been ready for a while, so that a bad revision stops at its first pod. Members
 /// without a vote do not delay this, and a pod that no node can run says nothing about its revision.
-/// docs: operator-rules.md, rule 9.
+/// docs: design/operator-rules.md, rule 9.
 fn wait_for_other_pods(view: &View<'_>, unreachable_voter: Option<u32>) -> Option<Decision> {
     inject!(RestartIgnoresQuorum, return None);
     let kind = OperationType::Roll;

@@ -1,7 +1,7 @@
 //! Phase 9: removes members beyond the desired number, highest ordinal first, then their pods and disks.
 //!
 //! Transfer leadership -> RemoveMember -> retired -> StatefulSet - 1 -> the pod is gone -> delete its PVC by UID, or label
-//! it under `whenScaled: Retain`. docs: operator-rules.md, rule 7.
+//! it under `whenScaled: Retain`. docs: design/operator-rules.md, rule 7.
 
 use crate::crd::{OperationType, WhenScaled};
 use crate::model::names::{MIN_REDUNDANT_VOTERS, MemberId};

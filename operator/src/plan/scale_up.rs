@@ -1,7 +1,7 @@
 //! Phase 11: adds one pod, and makes its empty disk a member.
 //!
 //! StatefulSet + 1 -> the pod runs with an empty disk and a new member id -> Join -> AddLearner -> caught up -> Promote.
-//! docs: operator-rules.md, rule 6.
+//! docs: design/operator-rules.md, rule 6.
 
 use crate::model::observation::{MemberState, Report};
 

@@ -1,4 +1,4 @@
-//! Updates the log's settings to match the spec, with an entry in the log. docs: operator-rules.md, rule 10.
+//! Updates the log's settings to match the spec, with an entry in the log. docs: design/operator-rules.md, rule 10.
 
 use crate::crd::OperationType;
 use crate::model::settings::Settings;

@@ -1,5 +1,5 @@
 //! Phase 2: the number of pods when the StatefulSet is missing, hibernated or scaled by someone else.
-//! docs: operator-rules.md, rule 4.
+//! docs: design/operator-rules.md, rule 4.
 
 use std::collections::BTreeSet;
 
@@ -123,14 +123,14 @@ fn is_standby_on_used_disks(view: &View<'_>) -> bool {
         && view.observed.pvcs.iter().any(has_log)
 }
 
-/// 1 + the highest ordinal that hosts a configured member; 0 if no member responds. docs: operator-rules.md, rule 4.
+/// 1 + the highest ordinal that hosts a configured member; 0 if no member responds. docs: design/operator-rules.md, rule 4.
 pub(super) fn floor(view: &View<'_>) -> u32 {
     let ordinals = view.configured_members().filter_map(|member| view.member_ordinals.get(&member));
     ordinals.max().map_or(0, |highest| highest + 1)
 }
 
 /// The size needed to search for missing voters; 0 if there is no need to. If all pods are reachable and still hold no
-/// quorum, the other voters may be on retained disks, since volumes can be swapped. docs: operator-rules.md, rule 4.
+/// quorum, the other voters may be on retained disks, since volumes can be swapped. docs: design/operator-rules.md, rule 4.
 fn search_size(view: &View<'_>) -> u32 {
     inject!(RetainedDisksNotSearched, return 0);
     let (observed, size) = (view.observed, view.size());
@@ -158,7 +158,7 @@ fn is_quorum_missing(view: &View<'_>) -> bool {
 }
 
 /// The size of a StatefulSet that is missing or empty: one pod for each used disk, or, if there are none, one for each
-/// bootstrap member, or the one that restores. docs: operator-rules.md, rule 4.
+/// bootstrap member, or the one that restores. docs: design/operator-rules.md, rule 4.
 fn recreated_size(view: &View<'_>) -> u32 {
     let observed = view.observed;
     let mut used: BTreeSet<u32> = observed.pods.keys().copied().collect();

@@ -1,4 +1,4 @@
-//! Turns tiering on and off, with an entry in the log. docs: operator-rules.md, "Tiering".
+//! Turns tiering on and off, with an entry in the log. docs: design/operator-rules.md, "Tiering".
 
 use super::{Decision, Step, View};
 use crate::crd::OperationType;

@@ -173,7 +173,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether a live quorum of the voters would remain if `without` left the configuration.
-    /// docs: operator-rules.md, rule 3.
+    /// docs: design/operator-rules.md, rule 3.
     pub fn has_quorum_without(&self, without: MemberId) -> bool {
         let mut rest = self.voters();
         rest.remove(&without);
@@ -544,7 +544,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether the pod has an older revision; `None` if that cannot be known yet.
-    /// docs: operator-rules.md, rule 9.
+    /// docs: design/operator-rules.md, rule 9.
     pub fn is_outdated(&self, ordinal: u32) -> Option<bool> {
         let set = self.observed.set.as_ref()?;
         // Until the StatefulSet controller has seen the last write, its revision is that of an earlier template.

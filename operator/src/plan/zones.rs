@@ -1,4 +1,4 @@
-//! Returns leadership to a preferred zone. docs: operator-rules.md, "Zones".
+//! Returns leadership to a preferred zone. docs: design/operator-rules.md, "Zones".
 
 use super::{Decision, Step, View};
 use crate::crd::OperationType;

@@ -1,4 +1,4 @@
-//! `status.history`, which pins the backup of a tiered log. docs: operator-rules.md, "Tiering".
+//! `status.history`, which pins the backup of a tiered log. docs: design/operator-rules.md, "Tiering".
 
 use super::backup::{is_leader_archiving, leader_state};
 use crate::crd::{HistoryStatus, PaxosClusterStatus, Reason};

@@ -1,7 +1,7 @@
 //! The status stage: composes the status with a pure function, and decides whether it must be written.
 //!
 //! If only positions (indexes, slots) have changed, it is written at most every 30 s, so a busy log puts no load on the API
-//! server. docs: operator-rules.md, "status".
+//! server. docs: design/operator-rules.md, "status".
 
 mod access;
 mod backup;
@@ -121,7 +121,7 @@ fn combine_rejections(view: &View<'_>, rejections: &[Rejection]) -> Option<Rejec
     Some(Rejection { reason, message: messages.join("; ") })
 }
 
-/// Records a step in the status, before its result is used. docs: operator-rules.md, rules 1 and 5.
+/// Records a step in the status, before its result is used. docs: design/operator-rules.md, rules 1 and 5.
 fn record_step(status: &mut PaxosClusterStatus, desired: &Desired, plan: &Plan) {
     match &plan.step {
         Some(Step::Adopt { cluster }) => status.cluster_id = Some(cluster.to_string()),

@@ -1,4 +1,4 @@
-//! The condition `ZoneRedundant`. docs: operator-rules.md, "Zones".
+//! The condition `ZoneRedundant`. docs: design/operator-rules.md, "Zones".
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Validates `spec.history`, and keeps the backup that a tiered log depends on. docs: operator-rules.md, "Tiering".
+//! Validates `spec.history`, and keeps the backup that a tiered log depends on. docs: design/operator-rules.md, "Tiering".
 
 use super::Invalid;
 use super::quantity::parse_quantity;

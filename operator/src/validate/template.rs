@@ -1,5 +1,5 @@
 //! Checks a pod template for what it may not use. The server's dry run checks the
-//! rest. docs: operator-rules.md, "Template".
+//! rest. docs: design/operator-rules.md, "Template".
 
 use std::collections::BTreeSet;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 /// The cases of the API and of the cluster's faults.
 pub(crate) const API: &str = include_str!("../cases.json");
-/// The cases of the caller's mistakes, of limits and of life cycles (docs: sdk-contract.md).
+/// The cases of the caller's mistakes, of limits and of life cycles (docs: reference/sdk-contract.md).
 pub(crate) const CONTRACT: &str = include_str!("../contract.json");
-/// The cases of tokens and grants (docs: remote-access.md).
+/// The cases of tokens and grants (docs: reference/remote-access.md).
 pub(crate) const REMOTE: &str = include_str!("../remote.json");
 
 /// One case: steps that run in order.

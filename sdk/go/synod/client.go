@@ -5,7 +5,7 @@
 //	subscription, err := client.Subscribe(ctx, synod.FromFirst())
 //	for entry, err := range subscription.All(ctx) { ... }
 //
-// docs/sdk-contract.md states what every method guarantees.
+// docs/reference/sdk-contract.md states what every method guarantees.
 //
 // # Exactly once
 //
@@ -127,7 +127,7 @@ func WithConnectionEvents(listener func(ConnectionEvent)) Option {
 	return func(s *settings) { s.events = listener }
 }
 
-// target applies the precedence in docs/sdk-contract.md.
+// target applies the precedence in docs/reference/sdk-contract.md.
 func (s *settings) target() (target, *Error) {
 	url := os.Getenv("SYNOD_ENDPOINT")
 	socket := cmp.Or(os.Getenv(SocketVariable), url)

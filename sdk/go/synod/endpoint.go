@@ -29,7 +29,7 @@ const (
 	tokenCacheTime = time.Second
 )
 
-// Endpoint is the client port of a log, and the credentials for it (docs/remote-access.md).
+// Endpoint is the client port of a log, and the credentials for it (docs/reference/remote-access.md).
 type Endpoint struct {
 	// URL is https://HOST:PORT, or http://HOST:PORT for `synod dev`. The name may resolve to several members.
 	URL string

@@ -42,7 +42,7 @@ type Error struct {
 	Conflict uint64
 	// canReload is set if a copy of a state is out of date: whether a read from the beginning can replace it.
 	canReload *bool
-	// Metadata has all details of the reason, by their names in docs/socket.md.
+	// Metadata has all details of the reason, by their names in docs/reference/api.md.
 	Metadata map[string]string
 
 	code  codes.Code

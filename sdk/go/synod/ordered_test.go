@@ -39,7 +39,7 @@ type row struct {
 	err      *Error
 }
 
-// model is a log with sessions, by the rules of docs: protocol.md, "Sessions".
+// model is a log with sessions, by the rules of docs: design/protocol.md, "Sessions".
 type model struct {
 	entries  []string
 	sessions map[uint64]*remembered
@@ -337,7 +337,7 @@ func TestTheLastNumberIsGivenBack(t *testing.T) {
 	}
 }
 
-// A recovery can lose acknowledged entries, and with them the session's last numbers (docs: guides/recover.md). Later calls
+// A recovery can lose acknowledged entries, and with them the session's last numbers (docs: operate/recover.md). Later calls
 // go into a new session.
 func TestALogThatLostItsLastEntriesGetsANewSession(t *testing.T) {
 	world := newWorld(t)

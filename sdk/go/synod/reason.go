@@ -4,7 +4,7 @@ package synod
 //
 //	if errors.Is(err, synod.ErrCompacted) { ... }
 //
-// docs/guides/troubleshooting.md, "Error reasons", says what to do about each.
+// docs/operate/troubleshooting.md, "Error reasons", says what to do about each.
 type Reason string
 
 // Error returns the reason's word.

@@ -1,4 +1,4 @@
-"""The rules of docs/sdk-contract.md that the conformance suite cannot express."""
+"""The rules of docs/reference/sdk-contract.md that the conformance suite cannot express."""
 
 from __future__ import annotations
 

@@ -27,7 +27,7 @@ def rejection(reason: Reason, code: int = 9, **metadata: int) -> AttemptError:
 
 @dataclass
 class Log:
-    """What the log does with numbered calls (docs: protocol.md, "Sessions")."""
+    """What the log does with numbered calls (docs: design/protocol.md, "Sessions")."""
 
     entries: list[bytes] = field(default_factory=list)
     session: int = 0
@@ -235,7 +235,7 @@ def test_the_model_finds_an_append_that_is_taken_out_too_late(monkeypatch: pytes
 
 
 def test_a_log_that_lost_its_last_entries_gets_a_new_session() -> None:
-    """A recovery can lose acknowledged entries, and with them the session's last numbers (docs: guides/recover.md)."""
+    """A recovery can lose acknowledged entries, and with them the session's last numbers (docs: operate/recover.md)."""
     world = World(0)
 
     def append(payload: bytes) -> Future:

@@ -1,4 +1,4 @@
-//! The program of docs/socket.md, "Quick start with gRPC".
+//! The program of docs/reference/api.md, "Quick start with gRPC".
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -1,4 +1,4 @@
-//! The program of docs/guides/rust.md: the stock of a shop, as a state that is built from the log.
+//! The program of docs/start/rust.md: the stock of a shop, as a state that is built from the log.
 
 use std::collections::BTreeMap;
 use std::error::Error;

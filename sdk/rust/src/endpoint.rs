@@ -1,4 +1,4 @@
-//! Direct connections to the client port of a log (docs: remote-access.md, "Direct clients").
+//! Direct connections to the client port of a log (docs: reference/remote-access.md, "Direct clients").
 
 use crate::error::ConnectError;
 use crate::events::Io;

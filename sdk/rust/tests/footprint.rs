@@ -14,7 +14,7 @@ const NEEDLESS: [&str; 8] =
 /// Names of types of the transport and of the generated messages.
 const THEIRS: [&str; 9] =
     ["tonic::", "prost::", "hyper", "Channel", "Streaming<", "&Status", ": Status)", "Code", "v1::"];
-/// The only re-export of generated messages, see docs/socket.md: one enum of reasons for all callers.
+/// The only re-export of generated messages, see docs/reference/api.md: one enum of reasons for all callers.
 const SHARED: &str = "pub use synod_proto::v1::{Outcome, Reason, Resource};";
 
 fn here() -> &'static Path {

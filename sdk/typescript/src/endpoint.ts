@@ -1,4 +1,4 @@
-/** What a client connects to: a socket, or the client port of a log (docs: remote-access.md, "Direct clients"). */
+/** What a client connects to: a socket, or the client port of a log (docs: reference/remote-access.md, "Direct clients"). */
 import { readFileSync } from "node:fs";
 import { isIP } from "node:net";
 import { resolve } from "node:path";

@@ -54,7 +54,7 @@ pub(crate) fn configuration_to_proto(configuration: &Configuration) -> v1::Confi
     }
 }
 
-/// Whether /readyz reports this member as ready, or else why not (docs: operator-rules.md, "Pod").
+/// Whether /readyz reports this member as ready, or else why not (docs: design/operator-rules.md, "Pod").
 pub(crate) fn readiness(status: &Status) -> Result<(), String> {
     match &status.state {
         MemberState::Active if status.role == Role::None => {

@@ -1,4 +1,4 @@
-//! The log id: every response names it, and a request can demand it (docs: socket.md, "Log id").
+//! The log id: every response names it, and a request can demand it (docs: reference/api.md, "Log id").
 //!
 //! After a restore or a recovery, or if a cluster was deleted and created again, the same socket leads to a different
 //! history. Each of them creates a new cluster id, so that id identifies the log.

@@ -1,4 +1,4 @@
-//! The position that every read returns, and that reads, subscriptions and conditions accept (docs: socket.md, "Positions").
+//! The position that every read returns, and that reads, subscriptions and conditions accept (docs: reference/api.md, "Positions").
 //!
 //! Clients store it, so it is a protobuf message, which can gain a field. A forged one harms only its own reader. The
 //! exception is the index of a read of several pages, which shows entries that were deleted since: that is signed.

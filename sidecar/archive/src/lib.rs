@@ -1,4 +1,4 @@
-//! The archive of a log in object storage (docs: backup.md).
+//! The archive of a log in object storage (docs: reference/backup.md).
 //!
 //! ```text
 //!  Source (a member) --Uploader--> Archive (one cluster id) --Restore--> Sink (a new data directory)

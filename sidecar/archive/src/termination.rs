@@ -1,4 +1,4 @@
-//! The record of why an archive ends while its log continues (docs: backup.md, "Moving the archive").
+//! The record of why an archive ends while its log continues (docs: reference/backup.md, "Moving the archive").
 
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};

@@ -1,4 +1,4 @@
-//! Keeps a clone of a log's volumes from deleting what the original needs (docs: backup.md, "Cloned volumes").
+//! Keeps a clone of a log's volumes from deleting what the original needs (docs: reference/backup.md, "Cloned volumes").
 //!
 //! A clone has every id of the original, and while the original is stopped, their branches do not fork. So each member registers
 //! a *fingerprint* of its volume, made of what a copy does not take along. A member with two fingerprints was copied. The archive

@@ -56,7 +56,7 @@ pub(super) enum Target {
 }
 
 impl Socket {
-    /// Applies the precedence of the SDKs (docs: sdk-contract.md, "Connecting"), which clap's `env` cannot express.
+    /// Applies the precedence of the SDKs (docs: reference/sdk-contract.md, "Connecting"), which clap's `env` cannot express.
     pub(super) fn target(&self) -> Target {
         let is_socket = |url: &PathBuf| synod_client::socket_path(url) != url;
         let given = self.endpoint.clone().map(PathBuf::from);

@@ -1,4 +1,4 @@
-//! `-o json`: prints the API's messages in the form that HTTP has (docs: socket.md, "Command line").
+//! `-o json`: prints the API's messages in the form that HTTP has (docs: reference/api.md, "Command line").
 
 use crate::Format;
 use crate::connect::print_json;

@@ -1,4 +1,4 @@
-//! `recover`: a new cluster from what is left of one whose quorum is permanently lost (docs: guides/recover.md).
+//! `recover`: a new cluster from what is left of one whose quorum is permanently lost (docs: operate/recover.md).
 
 use super::backup::StoreOptions;
 use super::connect::print_json;

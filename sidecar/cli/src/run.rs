@@ -54,7 +54,7 @@ pub(super) struct Options {
     /// Listen address of the admin service, for the operator. Without it, that service is only on the socket in the data directory.
     #[arg(long, env = "SYNOD_ADMIN_LISTEN", value_name = "ADDRESS")]
     admin_listen: Option<SocketAddr>,
-    /// Listen address for remote clients: the proxy, and SDKs with SYNOD_ENDPOINT (docs/remote-access.md).
+    /// Listen address for remote clients: the proxy, and SDKs with SYNOD_ENDPOINT (docs/reference/remote-access.md).
     #[arg(long, env = "SYNOD_CLIENT_LISTEN", value_name = "ADDRESS")]
     client_listen: Option<SocketAddr>,
     /// A JSON file with the token issuers and grants of remote clients; reloaded when it changes. Without it, they need no
@@ -121,7 +121,7 @@ pub(super) struct Options {
     #[arg(long, hide = true, requires = "end_with", value_name = "DIR")]
     dev_clock: Option<PathBuf>,
     /// Send spans of traced requests to this collector, by OTLP over gRPC without TLS. The caller decides whether a request is
-    /// traced (docs/tracing.md).
+    /// traced (docs/reference/tracing.md).
     #[arg(long, env = "SYNOD_OTLP_ENDPOINT", value_name = "http://HOST:4317")]
     otlp_endpoint: Option<String>,
     /// Also read the format level that exists only in tests, as the next version would. A release rejects this.
@@ -133,7 +133,7 @@ pub(super) struct Options {
     /// What is logged: error, warn, info, debug, or a list of targets and levels.
     #[arg(long, env = "SYNOD_LOG", default_value = "info", value_name = "FILTER")]
     log: String,
-    /// A JSON file with the settings of the backup, instead of --backup; reloaded when it changes (docs/backup.md).
+    /// A JSON file with the settings of the backup, instead of --backup; reloaded when it changes (docs/reference/backup.md).
     #[arg(
         long,
         env = "SYNOD_BACKUP_FILE",

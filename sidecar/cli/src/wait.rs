@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep, timeout};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Shortest timeout of a status request.
 const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
-/// docs: operator-rules.md, "Pod".
+/// docs: design/operator-rules.md, "Pod".
 const PRESTOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

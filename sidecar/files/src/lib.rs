@@ -1,4 +1,4 @@
-//! The immutable files of a member (docs: storage.md).
+//! The immutable files of a member (docs: design/storage.md).
 //!
 //! | module | content |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Folders of immutable files, whatever their format (docs: storage.md, "Immutable files").
+//! Folders of immutable files, whatever their format (docs: design/storage.md, "Immutable files").
 //!
 //! A file gets its name only when it is complete and synced. So after [`Folder::sync`], every file with a final name is
 //! durable, and a member may count it towards a quorum. Every function may block.

@@ -1,4 +1,4 @@
-//! Consumers: named positions in the log, past which it is not trimmed (docs: socket.md, "Consumers").
+//! Consumers: named positions in the log, past which it is not trimmed (docs: reference/api.md, "Consumers").
 
 use crate::arithmetic::Minus;
 use crate::grants::Owner;

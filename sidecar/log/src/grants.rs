@@ -1,5 +1,5 @@
 //! Grants, as far as the log knows them: each one's share of the tables, and how long it may hold back retention (docs:
-//! remote-access.md, "Quotas").
+//! reference/remote-access.md, "Quotas").
 //!
 //! Members load the access file at different times, so apply never reads it. A command carries its grant's share, and
 //! the leader replicates the limits of holds.

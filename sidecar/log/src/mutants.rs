@@ -1,5 +1,5 @@
 //! Mutants: bugs that the mutation tests inject, one at a time, to show that the tests detect them. Compiled only with
-//! the feature `mutants`. The list is that of docs: protocol.md, "Mutants", plus bugs that the simulator
+//! the feature `mutants`. The list is that of docs: design/protocol.md, "Mutants", plus bugs that the simulator
 //! once found in this code.
 
 use core::sync::atomic::{AtomicUsize, Ordering};

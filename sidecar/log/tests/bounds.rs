@@ -357,7 +357,7 @@ proptest! {
     }
 }
 
-/// docs: reliability.md, "Bounds": each full table of the replicated state can be freed again.
+/// docs: reference/reliability.md, "Bounds": each full table of the replicated state can be freed again.
 #[test]
 fn full_tables_accept_rows_after_a_removal() {
     fn apply(state: &mut SystemState, value: &Value) {

@@ -1,5 +1,5 @@
 //! Properties of the stored formats: encoded values are decoded unchanged, and no input makes a decoder panic
-//! (docs: reliability.md, fault 53).
+//! (docs: reference/reliability.md, fault 53).
 
 use bytes::Bytes;
 use proptest::prelude::*;

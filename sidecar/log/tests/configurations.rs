@@ -1,4 +1,4 @@
-//! Rules of docs: protocol.md, "Configurations": one change per entry, validated at apply, in force alpha
+//! Rules of docs: design/protocol.md, "Configurations": one change per entry, validated at apply, in force alpha
 //! slots later.
 
 use std::collections::BTreeMap;

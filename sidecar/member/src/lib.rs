@@ -1,4 +1,4 @@
-//! One member of a cluster: the I/O around the consensus core (docs: architecture.md).
+//! One member of a cluster: the I/O around the consensus core (docs: design/architecture.md).
 //!
 //! The crate `synod-api` assembles the modules below. Each imports only those before it.
 //!

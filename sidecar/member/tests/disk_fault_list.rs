@@ -1,5 +1,5 @@
 //! Applies each fault of the simulator's disk model to the real storage. A fault that is added there does not
-//! compile here until it is handled (docs: reliability.md, layers of testing, 2 and 4).
+//! compile here until it is handled (docs: reference/reliability.md, layers of testing, 2 and 4).
 //!
 //! `disk_faults.rs` enumerates the points at which such faults can occur; here each fault occurs
 //! once, with its outcome.
@@ -325,7 +325,7 @@ fn check_stalled_sync() {
     assert_eq!(reopen(image).unwrap(), state_after_boot(member.acknowledged));
 }
 
-/// Every fault of the list, with the reaction of the storage (docs: reliability.md, "Layers of testing", 4).
+/// Every fault of the list, with the reaction of the storage (docs: reference/reliability.md, "Layers of testing", 4).
 #[test]
 fn storage_handles_every_disk_fault_of_the_simulator() {
     for fault in DiskFault::ALL {

@@ -1,5 +1,5 @@
 //! The storage on a failing disk: every write, sync, creation, rename and removal in a scripted sequence of
-//! commits, for all files, with every fault (docs: reliability.md, layers of testing, 4; faults 1 to 3, 8,
+//! commits, for all files, with every fault (docs: reference/reliability.md, layers of testing, 4; faults 1 to 3, 8,
 //! 13, 14, 35, 37).
 
 use bytes::Bytes;
@@ -188,7 +188,7 @@ fn cut_everywhere(name: &str, disk: &Disk, every: usize) {
 }
 
 /// Property: whatever part of the unsynced data is lost, a start finds the last acknowledged state or the
-/// complete one in progress (docs: protocol.md, "Acceptor": "on disk before the answer leaves").
+/// complete one in progress (docs: design/protocol.md, "Acceptor": "on disk before the answer leaves").
 #[test]
 fn acknowledged_commits_survive_every_power_cut() {
     cut_everywhere("timely background work", &Disk::default(), 1);
@@ -202,7 +202,7 @@ fn acknowledged_commits_survive_every_power_cut_with_late_background_work() {
 }
 
 /// Property: an error of any operation causes an error of a commit or a start, never an acknowledgement or a
-/// panic; and the next start finds what was acknowledged (docs: protocol.md, "Integrity": nothing is retried
+/// panic; and the next start finds what was acknowledged (docs: design/protocol.md, "Integrity": nothing is retried
 /// on the same handle).
 #[test]
 #[ignore = "suite: workspace"]
@@ -223,7 +223,7 @@ fn every_error_is_returned_and_loses_no_acknowledged_commit() {
 }
 
 /// Property: after a single failed sync, the process acknowledges no commit, even if the disk works again (docs:
-/// reliability.md, fault 8). A disk that keeps failing would hide an ignored error behind the next one.
+/// reference/reliability.md, fault 8). A disk that keeps failing would hide an ignored error behind the next one.
 #[test]
 fn no_commit_succeeds_after_one_failed_sync() {
     for every in [1, 2] {
@@ -266,7 +266,7 @@ fn no_start_succeeds_after_one_failed_operation() {
     assert!(ignored.is_empty(), "{ignored:?}");
 }
 
-/// docs: reliability.md, fault 11: if there is no space for the next segment, the current one is continued,
+/// docs: reference/reliability.md, fault 11: if there is no space for the next segment, the current one is continued,
 /// and the next one begins when there is space again.
 #[test]
 fn no_space_for_the_next_segment_is_no_failure() {

@@ -1,5 +1,5 @@
 //! Runs the corpus of the fuzz targets (`tests/fuzz/corpus`), and slightly damaged versions of its files, through
-//! the same decoders (docs: reliability.md, fault 53: malformed input is rejected before the log).
+//! the same decoders (docs: reference/reliability.md, fault 53: malformed input is rejected before the log).
 //!
 //! `UPDATE=1 cargo test -p synod-member --test member fuzz_corpus::` regenerates the seeds from what a small cluster
 //! really sends and stores.

@@ -87,7 +87,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     /// Property: after any commits and restarts the disk has the same content as the model. Source: the
-    /// meaning of each `Write` is `DurableState::apply` (docs: protocol.md, "Acceptor").
+    /// meaning of each `Write` is `DurableState::apply` (docs: design/protocol.md, "Acceptor").
     #[test]
     fn storage_matches_the_model(
         lives in vec(vec(vec(writes(), 0..8), 0..9), 1..4),
@@ -174,7 +174,7 @@ fn with_log(dir: &Path) -> Opened {
     opened
 }
 
-/// docs: architecture.md, "A slot carries a batch": no-ops, configurations, rejected calls and void
+/// docs: design/architecture.md, "A slot carries a batch": no-ops, configurations, rejected calls and void
 /// batches take no index.
 #[test]
 fn entries_are_read_by_index() {
@@ -190,7 +190,7 @@ fn entries_are_read_by_index() {
     assert_eq!(read(4, 4, 99), ["four"]);
 }
 
-/// docs: reliability.md, faults 4 and 6: a damaged record is reported, never served.
+/// docs: reference/reliability.md, faults 4 and 6: a damaged record is reported, never served.
 #[test]
 fn a_damaged_record_is_never_served() {
     let dir = tempfile::tempdir().unwrap();
@@ -203,7 +203,7 @@ fn a_damaged_record_is_never_served() {
     assert!(matches!(error, StorageError::DamagedRecord { slot: Slot(5) }), "{error}");
 }
 
-/// A view shows the records as they were when it was opened (docs: protocol.md, "Acceptor").
+/// A view shows the records as they were when it was opened (docs: design/protocol.md, "Acceptor").
 #[test]
 fn view_is_a_stable_snapshot() {
     let dir = tempfile::tempdir().unwrap();
@@ -274,7 +274,7 @@ fn an_unknown_format_is_rejected() {
     }
 }
 
-/// docs: storage.md, "Older formats".
+/// docs: design/storage.md, "Older formats".
 #[test]
 fn directories_of_old_versions_are_rejected() {
     // The segment of a killed member cannot be read without a repair.
@@ -311,7 +311,7 @@ fn open_segmented_log(dir: &Path, slots: u64, snapshot: u64) -> Opened {
 }
 
 /// docs: decisions/0009: a trim deletes complete files, but none that is being read, and none with a record,
-/// extent or snapshot that is still needed (docs: reliability.md, fault 37).
+/// extent or snapshot that is still needed (docs: reference/reliability.md, fault 37).
 #[test]
 fn a_trim_removes_whole_segments() {
     let dir = tempfile::tempdir().unwrap();

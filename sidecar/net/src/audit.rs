@@ -1,4 +1,4 @@
-//! The audit log: who connected, was denied or changed something (docs: remote-access.md, "Audit log").
+//! The audit log: who connected, was denied or changed something (docs: reference/remote-access.md, "Audit log").
 //!
 //! Its events are lines of the process's log, so their rate limits belong to the process, too.
 

@@ -3,7 +3,7 @@
 //! A directory holds `ca.crt` (a bundle), `NAME.crt` and `NAME.key`; or `tls.crt` and `tls.key` for all members, as in a
 //! Secret of the type `kubernetes.io/tls`. A certificate names its holder by a URI:
 //! `spiffe://TRUST/ns/NAMESPACE/cluster/UID/member/POD`, or `.../operator` for the operator's. Certificates
-//! separate clusters; members are told apart by member id (docs: operator-rules.md, "TLS"). Only the chain
+//! separate clusters; members are told apart by member id (docs: design/operator-rules.md, "TLS"). Only the chain
 //! and the URI count, so a certificate need not contain the address at which its member is dialled.
 //!
 //! The files are reread while the member runs ([`Tls::watch_files`]), and each handshake uses what was

@@ -1,7 +1,7 @@
 //! The consensus core of Synod: Multi-Paxos without IO.
 //!
 //! [`Node`] takes every input of a member and returns every output. It has no clock, files, threads,
-//! randomness or hash maps. The rules are those of docs: protocol.md. What the chosen values
+//! randomness or hash maps. The rules are those of docs: design/protocol.md. What the chosen values
 //! mean is defined by [`synod_log`].
 //!
 //! ```text

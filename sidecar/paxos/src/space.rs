@@ -1,4 +1,4 @@
-//! Levels of free disk space, and the reasons for rejecting appends (docs: storage.md, "A full disk").
+//! Levels of free disk space, and the reasons for rejecting appends (docs: design/storage.md, "A full disk").
 //!
 //! ```text
 //!  free space    plenty   | low         | full       | spent

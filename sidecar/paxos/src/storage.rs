@@ -55,7 +55,7 @@ pub enum Write {
     SnapshotPart(SnapshotChunk),
     /// Replaces the log up to a slot by a snapshot, in one step. The snapshot becomes the system state, and
     /// every record up to its slot and all fetched parts are deleted. The promised ballot, records above the slot
-    /// and the identity do not change (docs: protocol.md, "Snapshots", install).
+    /// and the identity do not change (docs: design/protocol.md, "Snapshots", install).
     Install {
         /// The snapshot's slot.
         slot: Slot,
@@ -94,7 +94,7 @@ pub enum Write {
     /// is the reason.
     Quarantined(String),
     /// Whether the disk may have forgotten its last votes. The storage sets this when the end of its
-    /// WAL is unreadable, and the core clears it (docs: protocol.md, "An undecided WAL record").
+    /// WAL is unreadable, and the core clears it (docs: design/protocol.md, "An undecided WAL record").
     Undecided(bool),
 }
 
@@ -309,7 +309,7 @@ impl WriteBatch {
 /// A storage engine.
 pub trait Storage {
     /// Why a write failed. A failed write or sync ends the process; nothing is retried on the same handle
-    /// (docs: protocol.md, "Integrity").
+    /// (docs: design/protocol.md, "Integrity").
     type Error;
 
     /// Makes all of `writes` and the write counter durable in one transaction, synced before it returns. Does

@@ -1,4 +1,4 @@
-//! Property: only the storage's completion releases a Promise, an Accepted or a Prepare (docs: protocol.md,
+//! Property: only the storage's completion releases a Promise, an Accepted or a Prepare (docs: design/protocol.md,
 //! "Acceptor", "Leader" rule 2). The compiler enforces it for drivers.
 
 #[test]

@@ -5,7 +5,7 @@ use synod_paxos::{Ballot, ClusterId, MemberId, Slot, slot_record};
 
 proptest! {
     /// The checksum covers cluster, slot, ballot and value, so a misplaced record is not mistaken for
-    /// this one (docs: reliability.md, fault 6).
+    /// this one (docs: reference/reliability.md, fault 6).
     #[test]
     fn record_checksum_covers_cluster_slot_and_ballot(value in prop::collection::vec(any::<u8>(), 0..50), slot: u64, round: u64, member: u64) {
         let ballot = Ballot { round, member: MemberId(member) };

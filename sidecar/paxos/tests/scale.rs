@@ -1,4 +1,4 @@
-//! The work of the consensus loop grows in proportion to the number of waiting requests (docs: reliability.md,
+//! The work of the consensus loop grows in proportion to the number of waiting requests (docs: reference/reliability.md,
 //! "Bounds").
 //!
 //! Callgrind counts the instructions of each scenario at two sizes. Unlike a duration, the count is the same on a busy

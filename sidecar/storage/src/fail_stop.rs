@@ -1,5 +1,5 @@
 //! Fail-stop behaviour for a data directory: after one failed write or sync, all later ones fail too (docs:
-//! reliability.md, fault 8).
+//! reference/reliability.md, fault 8).
 //!
 //! Not every error reaches a caller that can end the process. redb discards the error when a database is dropped
 //! instead of closed, and a reader that repairs a segment reports only to its client. So the rule is enforced below

@@ -15,8 +15,8 @@
 //!  fetched    offset  -> a part of a snapshot                   while it is fetched; of the newest segment only
 //! ```
 //! Each commit is one transaction with redb's two-phase commit (docs: decisions/0003). After a failed commit
-//! nothing is retried on the same handle: the process ends (docs: protocol.md, "Integrity"). Why the log is
-//! in segments: docs: decisions/0009; the layout in full: docs/storage.md.
+//! nothing is retried on the same handle: the process ends (docs: design/protocol.md, "Integrity"). Why the log is
+//! in segments: docs: decisions/0009; the layout in full: docs/design/storage.md.
 
 /// Whether a mutant is enabled, as in the core.
 macro_rules! mutant {

@@ -1,5 +1,5 @@
 //! The scrubber: reads all data again, piece by piece, to find damage before the data is needed (docs:
-//! storage.md, "The scrubber").
+//! design/storage.md, "The scrubber").
 
 use crate::StorageError;
 use crate::encoding::{self, EXTENTS, ExtentRecord, META, RECORD_HEADER_BYTES, SKIPPED, name};

@@ -1,4 +1,4 @@
-//! Identifiers and positions. The vocabulary is that of docs: architecture.md, "Vocabulary".
+//! Identifiers and positions. The vocabulary is that of docs: design/architecture.md, "Vocabulary".
 
 use core::fmt;
 use core::str::FromStr;
@@ -182,7 +182,7 @@ counter!(
     "inc"
 );
 counter!(
-    /// A member's durable write counter `w`: raised by every write, never reset (docs: protocol.md, "Identity
+    /// A member's durable write counter `w`: raised by every write, never reset (docs: design/protocol.md, "Identity
     /// and amnesia").
     WriteCounter,
     "w"

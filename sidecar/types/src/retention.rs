@@ -1,4 +1,4 @@
-//! Retention rules by type and by category (docs: history.md, "Retention").
+//! Retention rules by type and by category (docs: design/retention.md, "Retention").
 
 use crate::settings::MAX_DURATION;
 use alloc::collections::BTreeSet;

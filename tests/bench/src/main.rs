@@ -1,4 +1,4 @@
-//! A load generator for a member's socket, and the benchmarks of docs/benchmarks.
+//! A load generator for a member's socket, and the benchmarks of docs/reference/benchmarks.
 //!
 //! By default the load is a closed loop: each client has one request at a time. The warm-up of a run is not counted.
 //! Latencies are those of single requests, from the request to its response.
@@ -56,7 +56,7 @@ enum Command {
     Compare(compare::Options),
     /// Compare the proxy with a member's own socket and with NATS over TLS, and measure the effect of hostile connections.
     Remote(compare::remote::Options),
-    /// Write docs/benchmarks from the report: tables and plots. All results must be of one commit.
+    /// Write docs/reference/benchmarks from the report: tables and plots. All results must be of one commit.
     Page,
     /// Start three sidecars, kill the leader repeatedly, and measure how long writers wait.
     FailOver(fail_over::Options),

@@ -1,4 +1,4 @@
-//! A store that fails or hangs, a disk that fills meanwhile, and objects that rot (docs: backup.md, "Failures").
+//! A store that fails or hangs, a disk that fills meanwhile, and objects that rot (docs: reference/backup.md, "Failures").
 
 use super::*;
 use crate::common::mounts::Mounts;

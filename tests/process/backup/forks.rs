@@ -1,4 +1,4 @@
-//! Two branches or two logs that share an archive (docs: backup.md, "Forks").
+//! Two branches or two logs that share an archive (docs: reference/backup.md, "Forks").
 
 use super::*;
 use crate::common::copy_log;

@@ -1,4 +1,4 @@
-//! Backup and restore with real members (docs: backup.md). `tests/sim/archive` tests the archive itself.
+//! Backup and restore with real members (docs: reference/backup.md). `tests/sim/archive` tests the archive itself.
 
 mod coordination;
 mod demotion;

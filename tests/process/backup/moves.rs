@@ -1,4 +1,4 @@
-//! Backups that move, and logs that are replaced while they are down (docs: backup.md, "Moving the archive").
+//! Backups that move, and logs that are replaced while they are down (docs: reference/backup.md, "Moving the archive").
 
 use super::erasures::await_copies;
 use super::*;

@@ -48,7 +48,7 @@ async fn volume_reports_its_data_and_a_missing_checkpoint() {
     assert_eq!(inspect().await.unwrap().into_inner().missing_files, 1);
 }
 
-/// docs: protocol.md, "Snapshots": a new member gets the checkpoint, also if the log before it is trimmed.
+/// docs: design/protocol.md, "Snapshots": a new member gets the checkpoint, also if the log before it is trimmed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_member_gets_the_checkpoint() {
     let mut cluster = Cluster::start_formed(3).await;
@@ -87,7 +87,7 @@ async fn a_new_member_gets_the_checkpoint() {
     assert_eq!(next[0].index, index + 1);
 }
 
-/// docs: reliability.md, faults 4 and 5, for checkpoints: a flipped byte is never served, and repaired from a peer.
+/// docs: reference/reliability.md, faults 4 and 5, for checkpoints: a flipped byte is never served, and repaired from a peer.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_flipped_byte_is_healed() {
@@ -131,7 +131,7 @@ async fn a_flipped_byte_is_healed() {
     .await;
 }
 
-/// docs: reliability.md, fault 1, for checkpoints: members that are killed at any point of a Save leave a
+/// docs: reference/reliability.md, fault 1, for checkpoints: members that are killed at any point of a Save leave a
 /// part or the complete file, and the Save succeeds once they are back.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -184,7 +184,7 @@ async fn kill_leaves_no_partial_checkpoint() {
     }
 }
 
-/// docs: protocol.md, "Snapshots": the log is trimmed only past what a quorum's durable checkpoints cover.
+/// docs: design/protocol.md, "Snapshots": the log is trimmed only past what a quorum's durable checkpoints cover.
 /// Here two of three members cannot store any: the Save is not answered, the log does not name the
 /// checkpoint, and nothing more is trimmed.
 #[tokio::test(flavor = "multi_thread")]
@@ -270,7 +270,7 @@ async fn checkpoint_quorum_uses_current_configuration() {
     assert_eq!(complete_files(&cluster.members[2]).len(), 1);
 }
 
-/// docs: reliability.md, fault 11, for checkpoints: a Save that fills the disk leaves nothing,
+/// docs: reference/reliability.md, fault 11, for checkpoints: a Save that fills the disk leaves nothing,
 /// and the log continues.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

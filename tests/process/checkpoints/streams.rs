@@ -18,7 +18,7 @@ use synod_proto::v1::{SaveBegin, SaveCheckpointRequest};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// docs: socket.md, "Checkpoints": a state that was saved at one member can be fetched at every other.
+/// docs: reference/api.md, "Checkpoints": a state that was saved at one member can be fetched at every other.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn saved_checkpoint_is_fetched_from_every_member() {
@@ -97,7 +97,7 @@ async fn interrupted_save_resumes() {
     assert!(fetch_checkpoint(&cluster.members[2]).await.1 == state);
 }
 
-/// docs: reliability.md, faults 3 and 5, for checkpoints: an incomplete state, or one that was not
+/// docs: reference/reliability.md, faults 3 and 5, for checkpoints: an incomplete state, or one that was not
 /// announced, is never saved.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -169,7 +169,7 @@ async fn interrupted_fetch_resumes() {
     append_numbers(&cluster.members[0].client(), 1).await;
 }
 
-/// Limits and order of a Save; invalid input never reaches the log (docs: docs/socket.md).
+/// Limits and order of a Save; invalid input never reaches the log (docs: reference/api.md).
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn rejections_have_reasons() {

@@ -303,7 +303,7 @@ async fn reads_that_wait() {
     assert_eq!(last.entries.iter().map(|entry| entry.index).collect::<Vec<_>>(), [1]);
 }
 
-/// docs: reliability.md, fault 55: a listener accepts connections again after an error.
+/// docs: reference/reliability.md, fault 55: a listener accepts connections again after an error.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_listener_outlives_a_failed_accept() {

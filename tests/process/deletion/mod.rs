@@ -1,4 +1,4 @@
-//! What clients see of deletion and retention, in the Paxos log and in history files (docs: socket.md).
+//! What clients see of deletion and retention, in the Paxos log and in history files (docs: reference/api.md).
 
 mod model;
 mod queues;

@@ -1,4 +1,4 @@
-//! Runs the commands, programs and outputs of README.md and docs/guides as they are written: see `page`.
+//! Runs the commands, programs and outputs of README.md and the guides as they are written: see `page`.
 
 mod page;
 
@@ -53,25 +53,25 @@ fn readme() {
 #[test]
 #[ignore = "suite: interop"]
 fn start() {
-    works("docs/guides/start.md");
+    works("docs/start/quickstart.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn concepts() {
-    works("docs/guides/concepts.md");
+    works("docs/start/concepts.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn typescript() {
-    works("docs/guides/typescript.md");
+    works("docs/start/typescript.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn deploy() {
-    works("docs/guides/deploy.md");
+    works("docs/operate/deploy.md");
 }
 
 #[test]
@@ -83,49 +83,49 @@ fn remote() {
 #[test]
 #[ignore = "suite: interop"]
 fn go() {
-    works("docs/guides/go.md");
+    works("docs/start/go.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn rust() {
-    works("docs/guides/rust.md");
+    works("docs/start/rust.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn upgrade() {
-    works("docs/guides/upgrade.md");
+    works("docs/operate/upgrade.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn recover() {
-    works("docs/guides/recover.md");
+    works("docs/operate/recover.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn backup() {
-    works("docs/guides/backup.md");
+    works("docs/operate/backup.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn troubleshooting() {
-    works("docs/guides/troubleshooting.md");
+    works("docs/operate/troubleshooting.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn limits() {
-    works("docs/guides/limits.md");
+    works("docs/reference/limits.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn python() {
-    works("docs/guides/python.md");
+    works("docs/start/python.md");
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn job_recipes() {
 #[test]
 #[ignore = "suite: interop"]
 fn event_sourcing() {
-    works("docs/guides/event-sourcing.md");
+    works("docs/start/event-sourcing.md");
 }
 
 #[test]
@@ -203,37 +203,37 @@ fn delete() {
 #[test]
 #[ignore = "suite: interop"]
 fn sizing() {
-    works("docs/guides/sizing.md");
+    works("docs/operate/sizing.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn tiering() {
-    works("docs/guides/tiering.md");
+    works("docs/operate/tiering.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn release() {
-    works("docs/guides/release.md");
+    works("docs/operate/release.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn zones() {
-    works("docs/guides/zones.md");
+    works("docs/operate/zones.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn gitops() {
-    works("docs/guides/gitops.md");
+    works("docs/operate/gitops.md");
 }
 
 #[test]
 #[ignore = "suite: interop"]
 fn sharding() {
-    works("docs/guides/sharding.md");
+    works("docs/operate/sharding.md");
 }
 
 #[test]
@@ -280,11 +280,15 @@ fn python_eventsourcing() {
 
 #[test]
 fn every_guide_is_followed() {
-    let files = fs::read_dir(root().join("docs/guides")).unwrap();
-    let files = files.map(|file| format!("docs/guides/{}", file.unwrap().file_name().to_string_lossy()));
-    // The others are pictures.
-    let pages = files.filter(|file| file.ends_with(".md"));
-    let all: BTreeSet<String> = pages.chain(["README.md".to_owned()]).collect();
+    let mut all = BTreeSet::from(["README.md".to_owned(), "docs/reference/limits.md".to_owned()]);
+    for folder in ["docs/start", "docs/guides", "docs/operate"] {
+        let files = fs::read_dir(root().join(folder)).unwrap();
+        let files = files.map(|file| format!("{folder}/{}", file.unwrap().file_name().to_string_lossy()));
+        // The folder of the runbooks has its own test.
+        all.extend(files.filter(|file| file.ends_with(".md")));
+    }
+    // This page has no commands.
+    all.remove("docs/start/comparison.md");
     assert_eq!(all, PAGES.iter().map(ToString::to_string).collect());
     for page in PAGES {
         assert!(include_str!("mod.rs").contains(&format!("works(\"{page}\")")), "no test follows {page}");
@@ -359,10 +363,10 @@ fn parse_quantity(cell: &str) -> u64 {
         }
 }
 
-/// A row of docs/guides/limits.md names its constant in a comment: `<!-- FILE NAME -->`.
+/// A row of docs/reference/limits.md names its constant in a comment: `<!-- FILE NAME -->`.
 #[test]
 fn limits_are_those_of_the_code() {
-    let page = fs::read_to_string(root().join("docs/guides/limits.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference/limits.md")).unwrap();
     let mut count = 0;
     for (row, place) in page.lines().filter_map(|line| line.split_once("<!-- ")) {
         let (file, name) = place.split_once(" -->").unwrap().0.split_once(' ').unwrap();
@@ -380,13 +384,13 @@ fn limits_are_those_of_the_code() {
     assert!(count > 20, "only {count} rows name a constant");
 }
 
-/// Every metric on the page exists: docs/metrics.md is compared with what members and operator export.
+/// Every metric on the page exists: docs/reference/metrics.md is compared with what members and operator export.
 #[test]
 #[ignore = "suite: interop"]
 fn monitor() {
-    works("docs/guides/monitor.md");
+    works("docs/operate/monitor.md");
     let read = |name: &str| fs::read_to_string(root().join(name)).unwrap();
-    let (page, metrics) = (read("docs/guides/monitor.md"), read("docs/metrics.md"));
+    let (page, metrics) = (read("docs/operate/monitor.md"), read("docs/reference/metrics.md"));
     let mut count = 0;
     for name in page.split('`').filter(|word| word.starts_with("synod_")) {
         assert!(metrics.contains(&format!("| `{name}` |")), "there is no metric {name}");

@@ -30,22 +30,22 @@ const END: &str = "-- end of block --";
 /// All pages that are tested, in the order in which a reader finds them.
 pub(crate) const PAGES: &[&str] = &[
     "README.md",
-    "docs/guides/start.md",
-    "docs/guides/concepts.md",
-    "docs/guides/typescript.md",
-    "docs/guides/deploy.md",
+    "docs/start/quickstart.md",
+    "docs/start/concepts.md",
+    "docs/start/typescript.md",
+    "docs/operate/deploy.md",
     "docs/guides/remote.md",
-    "docs/guides/go.md",
-    "docs/guides/rust.md",
+    "docs/start/go.md",
+    "docs/start/rust.md",
     "docs/guides/state-machines.md",
     "docs/guides/testing.md",
-    "docs/guides/upgrade.md",
-    "docs/guides/monitor.md",
-    "docs/guides/troubleshooting.md",
-    "docs/guides/recover.md",
-    "docs/guides/backup.md",
-    "docs/guides/limits.md",
-    "docs/guides/python.md",
+    "docs/operate/upgrade.md",
+    "docs/operate/monitor.md",
+    "docs/operate/troubleshooting.md",
+    "docs/operate/recover.md",
+    "docs/operate/backup.md",
+    "docs/reference/limits.md",
+    "docs/start/python.md",
     "docs/guides/streams.md",
     "docs/guides/queues.md",
     "docs/guides/scheduling.md",
@@ -58,24 +58,24 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/guides/delete.md",
     "docs/guides/analytics.md",
     "docs/guides/web-ui.md",
-    "docs/guides/event-sourcing.md",
+    "docs/start/event-sourcing.md",
     "docs/guides/migrate.md",
     "docs/guides/celery.md",
     "docs/guides/python-eventsourcing.md",
-    "docs/guides/sizing.md",
-    "docs/guides/tiering.md",
-    "docs/guides/zones.md",
-    "docs/guides/release.md",
-    "docs/guides/gitops.md",
-    "docs/guides/sharding.md",
+    "docs/operate/sizing.md",
+    "docs/operate/tiering.md",
+    "docs/operate/zones.md",
+    "docs/operate/release.md",
+    "docs/operate/gitops.md",
+    "docs/operate/sharding.md",
     "docs/guides/local-kubernetes.md",
 ];
 
 /// The pages of the alerts.
 pub(crate) fn runbooks_of(root: &Path) -> Vec<String> {
-    let files = fs::read_dir(root.join("docs/runbooks")).unwrap();
+    let files = fs::read_dir(root.join("docs/operate/runbooks")).unwrap();
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
-    let mut pages: Vec<String> = names.map(|name| format!("docs/runbooks/{name}")).collect();
+    let mut pages: Vec<String> = names.map(|name| format!("docs/operate/runbooks/{name}")).collect();
     pages.sort();
     pages
 }

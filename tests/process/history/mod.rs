@@ -1,4 +1,4 @@
-//! History files on real members (docs: storage.md, "History files").
+//! History files on real members (docs: design/storage.md, "History files").
 
 pub(crate) mod erasure;
 mod faults;

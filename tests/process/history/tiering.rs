@@ -1,4 +1,4 @@
-//! Eviction, cold reads and recall (docs: storage.md, "Eviction").
+//! Eviction, cold reads and recall (docs: design/storage.md, "Eviction").
 
 use super::*;
 use crate::common::mounts::Mounts;

@@ -80,7 +80,7 @@ async fn consumers_block_trimming_and_trims_are_reported() {
     assert_eq!(curl_ok(socket, "/v1/checkpoints", &[]).await, json!({"checkpoints": []}));
 }
 
-/// docs: socket.md, "With curl": a stream has the same beginnings and ends as over gRPC, and says that it ended.
+/// docs: reference/api.md, "With curl": a stream has the same beginnings and ends as over gRPC, and says that it ended.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_stream_goes_from_a_position_to_an_end() {

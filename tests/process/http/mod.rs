@@ -153,7 +153,7 @@ async fn entries_round_trip() {
     );
 }
 
-/// docs: socket.md, "An entry": the headers of an entry are stored and returned with it.
+/// docs: reference/api.md, "An entry": the headers of an entry are stored and returned with it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn headers_round_trip() {
@@ -186,7 +186,7 @@ async fn headers_round_trip() {
     );
 }
 
-/// docs: socket.md, "Log id": every response names it, also a rejection, and a request that demands
+/// docs: reference/api.md, "Log id": every response names it, also a rejection, and a request that demands
 /// another log is rejected.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -303,7 +303,7 @@ impl Events {
     }
 }
 
-/// docs: socket.md, "Leading": an application learns over HTTP when its member leads, with an
+/// docs: reference/api.md, "Leading": an application learns over HTTP when its member leads, with an
 /// epoch that only grows.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -159,7 +159,7 @@ async fn response_headers(socket: &Path, request: &str) -> String {
     head
 }
 
-/// The block of commands in docs/socket.md, "With curl": each one does what it is for.
+/// The block of commands in docs/reference/api.md, "With curl": each one does what it is for.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn the_documented_commands_work() {
@@ -167,7 +167,8 @@ async fn the_documented_commands_work() {
     let (socket, dir) = (&cluster.members[0].socket, cluster.dir.path());
     std::fs::write(dir.join("file"), b"from a file").unwrap();
     let documented =
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/socket.md")).unwrap();
+        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api.md"))
+            .unwrap();
     let (_, block) = documented.split_once("## With curl").unwrap();
     let block = block.split("```").nth(1).unwrap().replace("\\\n", " ");
     let mut lines = block.trim().lines();

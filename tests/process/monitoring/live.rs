@@ -1,4 +1,4 @@
-//! Compares docs/metrics.md, the alerts and the dashboard with what a live process exports. The tests of the
+//! Compares docs/reference/metrics.md, the alerts and the dashboard with what a live process exports. The tests of the
 //! sidecar and of the operator share it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,9 +59,9 @@ fn described(exposition: &str) -> BTreeMap<String, (String, BTreeSet<String>, St
     metrics
 }
 
-/// Compares a part of docs/metrics.md with the metrics of a live process. `SYNOD_WRITE=1` writes it.
+/// Compares a part of docs/reference/metrics.md with the metrics of a live process. `SYNOD_WRITE=1` writes it.
 pub(crate) fn document(part: &str, exposition: &str) {
-    let path = root().join("docs/metrics.md");
+    let path = root().join("docs/reference/metrics.md");
     let page = fs::read_to_string(&path).unwrap();
     let (begin, end) = (format!("<!-- {part}: generated -->\n"), format!("<!-- {part}: end -->"));
     let (before, rest) = page.split_once(&begin).expect("metrics.md has the mark");
@@ -77,7 +77,7 @@ pub(crate) fn document(part: &str, exposition: &str) {
         fs::write(&path, format!("{before}{begin}{wanted}{end}{after}")).unwrap();
         return;
     }
-    assert!(found == wanted, "docs/metrics.md is out of date: run `make fix`\n{wanted}");
+    assert!(found == wanted, "docs/reference/metrics.md is out of date: run `make fix`\n{wanted}");
 }
 
 /// The programs of Prometheus.

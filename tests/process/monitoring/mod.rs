@@ -39,7 +39,7 @@ fn every_alert_has_a_test_and_a_runbook() {
     let alerts = names("charts/synod/files/alerts.yaml", "- alert:");
     assert!(!alerts.is_empty() && alerts.len() <= MAX_ALERTS, "{alerts:?}");
     assert_eq!(alerts, ALERT_TESTS.iter().flat_map(|file| names(file, "alertname:")).collect());
-    let pages = fs::read_dir(root().join("docs/runbooks")).unwrap();
+    let pages = fs::read_dir(root().join("docs/operate/runbooks")).unwrap();
     let pages = pages.map(|page| page.unwrap().file_name().into_string().unwrap());
     assert_eq!(alerts, pages.map(|page| page.trim_end_matches(".md").to_owned()).collect());
 }
@@ -48,7 +48,8 @@ fn every_alert_has_a_test_and_a_runbook() {
 #[test]
 fn the_dashboard_leads_to_every_runbook() {
     let dashboard = fs::read_to_string(root().join("charts/synod/files/dashboard.json")).unwrap();
-    let lost = fs::read_dir(root().join("docs/runbooks")).unwrap().map(|page| page.unwrap().file_name());
+    let lost =
+        fs::read_dir(root().join("docs/operate/runbooks")).unwrap().map(|page| page.unwrap().file_name());
     let lost = lost.filter(|page| !dashboard.contains(&format!("${{runbooks}}/{}", page.to_string_lossy())));
     assert_eq!(lost.collect::<Vec<_>>(), Vec::<std::ffi::OsString>::new());
 }
@@ -56,7 +57,7 @@ fn the_dashboard_leads_to_every_runbook() {
 /// The metrics that the guide calls worth a look are on the dashboard.
 #[test]
 fn the_dashboard_shows_what_the_guide_names() {
-    let guide = fs::read_to_string(root().join("docs/guides/monitor.md")).unwrap();
+    let guide = fs::read_to_string(root().join("docs/operate/monitor.md")).unwrap();
     let (_, normal) = guide.split_once("## What is normal").unwrap();
     let first_cells: String = normal.lines().filter_map(|line| line.split('|').nth(1)).collect();
     let named: BTreeSet<&str> = metrics_in(&first_cells).collect();

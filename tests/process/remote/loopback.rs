@@ -1,4 +1,4 @@
-//! The loopback port of a member and of a proxy (docs: socket.md, "The loopback port").
+//! The loopback port of a member and of a proxy (docs: reference/api.md, "The loopback port").
 
 use super::*;
 use crate::common::{command, free_loopback_ports, read_all, stderr};

@@ -1,4 +1,4 @@
-//! Remote access with real members and proxies (docs: remote-access.md).
+//! Remote access with real members and proxies (docs: reference/remote-access.md).
 
 mod audit;
 mod browsers;

@@ -113,7 +113,10 @@ async fn member_exports_what_the_permission_table_says() {
         std::fs::write(path, &table).unwrap();
     } else {
         let reviewed = std::fs::read_to_string(path).unwrap();
-        assert!(reviewed == table, "run `make fix`, and review {path} and docs/remote-access.md\n{table}");
+        assert!(
+            reviewed == table,
+            "run `make fix`, and review {path} and docs/reference/remote-access.md\n{table}"
+        );
     }
 }
 

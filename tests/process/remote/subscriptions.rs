@@ -1,4 +1,4 @@
-//! What subscriptions may use, and what they cost (docs: guides/sizing.md).
+//! What subscriptions may use, and what they cost (docs: operate/sizing.md).
 
 use super::*;
 use futures::{StreamExt, stream};

@@ -1,4 +1,4 @@
-//! Members that return to a log that continued without them (docs: storage.md, "Catching up").
+//! Members that return to a log that continued without them (docs: design/storage.md, "Catching up").
 
 use crate::common::{Cluster, Member, stderr, until};
 use bytes::Bytes;
@@ -71,7 +71,7 @@ async fn entries(member: &Member, from: u64) -> Result<Vec<Entry>, RequestError>
 }
 
 /// Property: a member that repeatedly falls behind the trim, and is killed while it catches up, still
-/// catches up while appends continue, and has the same log (docs: protocol.md, "Snapshots, checkpoints,
+/// catches up while appends continue, and has the same log (docs: design/protocol.md, "Snapshots, checkpoints,
 /// trim": each retry is faster).
 #[tokio::test(flavor = "multi_thread")]
 async fn lagging_follower_catches_up() {

@@ -24,7 +24,7 @@ async fn read_all(client: &Client, consistency: Consistency) -> Vec<String> {
     entries.iter().map(|entry| String::from_utf8(entry.payload.to_vec()).unwrap()).collect()
 }
 
-/// docs: architecture.md, "The path of a conditional append".
+/// docs: design/architecture.md, "The path of a conditional append".
 #[tokio::test(flavor = "multi_thread")]
 async fn three_members_keep_one_log() {
     let cluster = Cluster::start_formed(3).await;
@@ -47,7 +47,7 @@ async fn three_members_keep_one_log() {
 }
 
 /// A request's entries share one slot; a condition is checked when it is applied
-/// (docs: protocol.md, "Sessions").
+/// (docs: design/protocol.md, "Sessions").
 #[tokio::test(flavor = "multi_thread")]
 async fn batch_appends_are_atomic() {
     let cluster = Cluster::start_formed(1).await;
@@ -66,7 +66,7 @@ async fn batch_appends_are_atomic() {
     assert_eq!(entries.iter().map(|e| e.payload.as_ref()).collect::<Vec<_>>(), [&b"98"[..], b"99", b"yes"]);
 }
 
-/// docs: reliability.md, faults 1 and 39: what was acknowledged before a kill -9 is there exactly once after
+/// docs: reference/reliability.md, faults 1 and 39: what was acknowledged before a kill -9 is there exactly once after
 /// it, and what was in progress is retried until it is there.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_leader_loses_nothing() {
@@ -97,7 +97,7 @@ async fn a_killed_leader_loses_nothing() {
 }
 
 /// A subscription survives the restart of its member without a gap or a repeat
-/// (docs: socket.md, "Subscribing").
+/// (docs: reference/api.md, "Subscribing").
 #[tokio::test(flavor = "multi_thread")]
 async fn a_subscription_resumes() {
     let mut cluster = Cluster::start_formed(3).await;
@@ -122,7 +122,7 @@ async fn a_subscription_resumes() {
     }
 }
 
-/// docs: protocol.md, "Configurations": grow, shrink, then restart all members: the configuration
+/// docs: design/protocol.md, "Configurations": grow, shrink, then restart all members: the configuration
 /// comes from the log.
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_added_and_removed() {
@@ -176,7 +176,7 @@ async fn members_are_added_and_removed() {
     assert_ne!(id(fresh.member), gone_id);
 }
 
-/// docs: operator-rules.md, rule 5: a bootstrap member that waits for one whose disk is lost has promised nothing: it
+/// docs: design/operator-rules.md, rule 5: a bootstrap member that waits for one whose disk is lost has promised nothing: it
 /// gives up its identity, and the cluster is formed again.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -202,7 +202,7 @@ async fn a_bootstrap_member_that_waits_for_a_lost_one_starts_over() {
     assert_eq!(append(&member.client(), "first").await, 1);
 }
 
-/// docs: protocol.md, "Leadership transfer"; operator-rules.md, "Pod": the preStop hook.
+/// docs: design/protocol.md, "Leadership transfer"; design/operator-rules.md, "Pod": the preStop hook.
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_transferred() {
     let cluster = Cluster::start_formed(3).await;
@@ -218,7 +218,7 @@ async fn leadership_is_transferred() {
     assert_ne!(cluster.leader().await, target);
 }
 
-/// docs: protocol.md, "Leases and reads": without a quorum, sequential reads continue and
+/// docs: design/protocol.md, "Leases and reads": without a quorum, sequential reads continue and
 /// linearizable ones do not.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -244,7 +244,7 @@ async fn a_lone_member_still_reads() {
     append(&client, "again").await;
 }
 
-/// docs: reliability.md, fault 47: a leader that gets a stop signal transfers leadership before it ends. No
+/// docs: reference/reliability.md, fault 47: a leader that gets a stop signal transfers leadership before it ends. No
 /// election timeout passes: when its process has ended, another member leads.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -1,4 +1,4 @@
-//! Sessions, keys, freshness of reads and settings, from the view of an application (docs: protocol.md,
+//! Sessions, keys, freshness of reads and settings, from the view of an application (docs: design/protocol.md,
 //! "Sessions: exactly once" and "Leases and reads").
 
 use crate::common::long_timeout;
@@ -66,7 +66,7 @@ fn settings(member: &Member, change: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).unwrap()
 }
 
-/// docs: reliability.md, fault 39: a retry across a leader change has the same index and appends only once,
+/// docs: reference/reliability.md, fault 39: a retry across a leader change has the same index and appends only once,
 /// whichever member receives it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_across_a_leader_kill_is_one_entry() {
@@ -90,7 +90,7 @@ async fn a_retry_across_a_leader_kill_is_one_entry() {
     assert_eq!(read_all(&cluster.members[other].client()).await, ["numbered", "named", "next"]);
 }
 
-/// docs: reliability.md, fault 39: retries by the SDK, with many appends in progress while their member is
+/// docs: reference/reliability.md, fault 39: retries by the SDK, with many appends in progress while their member is
 /// repeatedly killed: each entry is appended once, in the order of the requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_member_costs_no_append() {
@@ -121,7 +121,7 @@ async fn a_killed_member_costs_no_append() {
     assert_eq!(read_all(&client).await, expected);
 }
 
-/// docs: reliability.md, fault 40: a retry that the log no longer remembers is rejected, and appends nothing.
+/// docs: reference/reliability.md, fault 40: a retry that the log no longer remembers is rejected, and appends nothing.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn retry_after_expiry_reports_the_expiry() {
@@ -221,7 +221,7 @@ async fn a_closed_client_is_forgotten() {
     }
 }
 
-/// docs: protocol.md, "Sessions": rows contain the payload's digest; a number beyond the next one is rejected.
+/// docs: design/protocol.md, "Sessions": rows contain the payload's digest; a number beyond the next one is rejected.
 #[tokio::test(flavor = "multi_thread")]
 async fn other_content_and_gaps_are_rejected() {
     let cluster = Cluster::start_formed(3).await;
@@ -257,7 +257,7 @@ async fn other_content_and_gaps_are_rejected() {
     }
 }
 
-/// docs: protocol.md, "Leases and reads": sequential reads never go backwards, whichever member serves them
+/// docs: design/protocol.md, "Leases and reads": sequential reads never go backwards, whichever member serves them
 /// and across a restart; if that is impossible, they fail with a reason.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -297,7 +297,7 @@ async fn sequential_never_goes_back() {
     assert_eq!(reader.read(1, sequential).try_collect::<Vec<_>>().await.unwrap().len(), 39);
 }
 
-/// docs: protocol.md, "Leases and reads": linearizable and stale-bounded reads after a change of the leader.
+/// docs: design/protocol.md, "Leases and reads": linearizable and stale-bounded reads after a change of the leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn reads_after_a_leader_change() {
     let mut cluster = Cluster::start_formed(3).await;
@@ -317,7 +317,7 @@ async fn reads_after_a_leader_change() {
     }
 }
 
-/// docs: protocol.md, "Leases and reads"; operator-rules.md, rule 10: an entry in the log turns leases on or
+/// docs: design/protocol.md, "Leases and reads"; design/operator-rules.md, rule 10: an entry in the log turns leases on or
 /// off; with leases the leader responds without a round.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -362,7 +362,7 @@ async fn leases_are_switched_by_a_log_entry() {
     assert!(stderr(&rejected).contains("ten heartbeats"), "{}", stderr(&rejected));
 }
 
-/// docs: reliability.md, fault 41: a read of trimmed entries fails with the index from which to continue; a
+/// docs: reference/reliability.md, fault 41: a read of trimmed entries fails with the index from which to continue; a
 /// session outlives the entries that it appended.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -1,4 +1,4 @@
-//! The programs in docs/socket.md, "Quick start with gRPC", exactly as printed there: each appends with a key and
+//! The programs in docs/reference/api.md, "Quick start with gRPC", exactly as printed there: each appends with a key and
 //! reads the log, twice.
 
 use super::*;
@@ -6,7 +6,7 @@ use std::fs;
 
 /// A block of code under a heading of the documentation.
 fn code_block(heading: &str, language: &str) -> String {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/socket.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/api.md");
     let text = fs::read_to_string(path).unwrap();
     let (_, section) = text.split_once(&format!("\n### {heading}\n")).expect("the heading is there");
     let section = section.split("\n### ").next().unwrap();

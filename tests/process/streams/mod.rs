@@ -1,4 +1,4 @@
-//! Streams, conditions, idempotency keys and queues on real members (docs: socket.md).
+//! Streams, conditions, idempotency keys and queues on real members (docs: reference/api.md).
 
 mod advice;
 mod bad_input;

@@ -1,4 +1,4 @@
-//! The tag index of real members, through filtered reads, subscriptions and conditions (docs: storage.md, "The tag
+//! The tag index of real members, through filtered reads, subscriptions and conditions (docs: design/storage.md, "The tag
 //! index"). Every expectation is a full scan of what was appended.
 
 mod damage;

@@ -1,4 +1,4 @@
-//! Mutual TLS between members and on the admin port (docs: operator-rules.md, "TLS").
+//! Mutual TLS between members and on the admin port (docs: design/operator-rules.md, "TLS").
 
 mod renewal;
 
@@ -70,7 +70,7 @@ async fn members_trust_their_own_cluster_only() {
     assert_eq!(appended.first_index, 1);
 }
 
-/// docs: reliability.md, fault 44: an address that leads to another cluster's member, without TLS.
+/// docs: reference/reliability.md, fault 44: an address that leads to another cluster's member, without TLS.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_address_of_another_cluster() {
     let one = Cluster::start_formed(1).await;

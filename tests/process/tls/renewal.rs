@@ -230,7 +230,7 @@ async fn failed_reload_keeps_the_old_certificate() {
     assert_eq!(metric(member, "synod_certificate_reloads_total"), before);
 }
 
-/// docs: reliability.md, fault 56: an authority is replaced under load, with bundles that overlap.
+/// docs: reference/reliability.md, fault 56: an authority is replaced under load, with bundles that overlap.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn ca_rotation_fails_no_request() {

@@ -114,7 +114,7 @@ impl Torture {
             17..=18 => self.slow_link(victim, load).await,
             19..=20 => self.slow_disk(load).await,
             10 => self.fill_all(load).await,
-            // Killed again while it recovers (docs: reliability.md, fault 13).
+            // Killed again while it recovers (docs: reference/reliability.md, fault 13).
             11..=14 => {
                 self.kill(victim);
                 self.kill(victim);
@@ -130,7 +130,7 @@ impl Torture {
         self.report.kills += 1;
     }
 
-    /// Kills all processes at once (docs: reliability.md, fault 10).
+    /// Kills all processes at once (docs: reference/reliability.md, fault 10).
     fn power_loss(&mut self) {
         self.measure_memory();
         self.cluster.members.iter_mut().for_each(Member::kill);
@@ -138,7 +138,7 @@ impl Torture {
         self.report.kills += MEMBERS as u64;
     }
 
-    /// Pauses a member for longer or shorter than an election timeout (docs: reliability.md, fault 22).
+    /// Pauses a member for longer or shorter than an election timeout (docs: reference/reliability.md, fault 22).
     pub(crate) async fn freeze(&mut self, victim: usize) {
         let pause = self.pause(300, 2_500);
         self.cluster.members[victim].signal(Signal::STOP);
@@ -147,7 +147,7 @@ impl Torture {
         self.report.pauses += 1;
     }
 
-    /// Freezes the writes and syncs of one disk (docs: reliability.md, fault 12), while the others continue.
+    /// Freezes the writes and syncs of one disk (docs: reference/reliability.md, fault 12), while the others continue.
     /// Occasionally the process is killed in the meantime.
     pub(crate) async fn stall(&mut self, victim: usize) {
         let (pause, dies) = (self.pause(500, 3_000), self.pick(3) == 0);
@@ -164,7 +164,7 @@ impl Torture {
         self.report.stalls += 1;
     }
 
-    /// Slows a link down below the load for a while, in both directions (docs: reliability.md, "Slow links").
+    /// Slows a link down below the load for a while, in both directions (docs: reference/reliability.md, "Slow links").
     /// The other members continue, and occasionally this one is killed in the meantime.
     pub(crate) async fn slow_link(&mut self, victim: usize, load: &Load) {
         let (pause, dies) = (self.pause(500, 3_000), self.pick(3) == 0);
@@ -179,7 +179,7 @@ impl Torture {
         self.report.slow_links += 1;
     }
 
-    /// Slows the syncs of a disk down for a while (docs: reliability.md, fault 12). Occasionally its member
+    /// Slows the syncs of a disk down for a while (docs: reference/reliability.md, fault 12). Occasionally its member
     /// is killed in the meantime.
     pub(crate) async fn slow_disk(&mut self, load: &Load) {
         let (pause, dies) = (self.pause(500, 3_000), self.pick(3) == 0);
@@ -195,7 +195,7 @@ impl Torture {
     }
 
     /// Fills one disk completely: whatever its member does, the others continue, and it becomes active again when
-    /// there is space (docs: reliability.md, fault 11).
+    /// there is space (docs: reference/reliability.md, fault 11).
     pub(crate) async fn fill_one_disk(&mut self, victim: usize, load: &Load) {
         let member = &mut self.cluster.members[victim];
         let filler = Filler::new(&member.data_dir, 0);

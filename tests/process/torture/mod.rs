@@ -1,5 +1,5 @@
 //! Kills and pauses real processes under load, on disks that are slow, hang, fill up and lose power,
-//! over slow links and beside hostile connections (docs: reliability.md, layers of testing, 5; faults 1,
+//! over slow links and beside hostile connections (docs: reference/reliability.md, layers of testing, 5; faults 1,
 //! 10 to 13, 22, 39).
 //!
 //! `make suite NAME=torture` runs a few faults of each kind. `make torture` sets `SYNOD_TORTURE` to the duration,
@@ -33,7 +33,7 @@ const WRITERS: usize = 6;
 const DEFAULT_KILLS: u64 = 12;
 /// Number of rounds with leases, and then without.
 const LEASE_ROUNDS: u64 = 6;
-/// Largest resident memory of a member at any time, in bytes (docs: reliability.md).
+/// Largest resident memory of a member at any time, in bytes (docs: reference/reliability.md).
 const MAX_RESIDENT_BYTES: u64 = 256 << 20;
 /// Number of volumes of each kind if `SYNOD_VOLUMES` is not set.
 const DEFAULT_VOLUME_ROUNDS: u64 = 3;
@@ -52,7 +52,7 @@ fn save_report(name: &str, report: &impl Serialize) {
 }
 
 /// Property: an acknowledged append is in every member's log, once, at its index and in its writer's order,
-/// and a certainly rejected one is in none, whatever happened to processes and disks (docs: protocol.md, first
+/// and a certainly rejected one is in none, whatever happened to processes and disks (docs: design/protocol.md, first
 /// paragraph). No reader sees less than it was promised, the history is linearizable, and no member exceeds its
 /// memory limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -149,7 +149,7 @@ struct VolumesReport {
 
 /// Property: a member whose volume was wiped, rolled back to an older copy or swapped with another's never
 /// speaks for anything that it may have forgotten, and afterwards there are three working voters again (docs:
-/// protocol.md, "Identity and amnesia").
+/// design/protocol.md, "Identity and amnesia").
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: torture"]
 async fn volumes_that_change_under_their_members() {
@@ -173,7 +173,7 @@ async fn volumes_that_change_under_their_members() {
 }
 
 /// Property: a simultaneous power cut of all members loses no acknowledged append, whatever part of the
-/// unsynced data survives (docs: reliability.md, faults 10 and 13).
+/// unsynced data survives (docs: reference/reliability.md, faults 10 and 13).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: torture"]
 async fn power_cuts_lose_nothing_acknowledged() {

@@ -1,5 +1,5 @@
 //! Power cuts: all members and the page caches of their disks end at once, and only synced data is left
-//! (docs: reliability.md, faults 10 and 13).
+//! (docs: reference/reliability.md, faults 10 and 13).
 
 use super::faults::set_leases;
 use super::load::{Load, Report, WriterResults};

@@ -1,5 +1,5 @@
-//! Volumes that return empty, as an older copy, or at another member's place (docs: protocol.md, "Identity
-//! and amnesia"; reliability.md, faults 25 to 27 and 32).
+//! Volumes that return empty, as an older copy, or at another member's place (docs: design/protocol.md, "Identity
+//! and amnesia"; reference/reliability.md, faults 25 to 27 and 32).
 //!
 //! The test also plays the operator: it removes a member whose volume is lost, and lets the empty one join.
 

@@ -1,5 +1,5 @@
 //! Two versions in one cluster under load: upgrade, downgrade and upgrade again, then raise the format level
-//! (docs/guides/upgrade.md).
+//! (docs/operate/upgrade.md).
 //!
 //! The older version is the release that the script `baseline` names (docs: decisions/0185). The newer one is this
 //! build with the format level that exists only in tests (docs: decisions/0144).

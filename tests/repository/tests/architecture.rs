@@ -1,4 +1,4 @@
-//! docs: architecture.md describes the code as it is.
+//! docs: design/architecture.md describes the code as it is.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,7 +19,8 @@ fn quoted(text: &str) -> impl Iterator<Item = &str> {
 
 #[test]
 fn crate_table_equals_the_manifests() {
-    let (page, mut listed, mut above) = (read("docs/architecture.md"), BTreeSet::new(), BTreeSet::new());
+    let (page, mut listed, mut above) =
+        (read("docs/design/architecture.md"), BTreeSet::new(), BTreeSet::new());
     for row in page.lines().filter(|line| line.starts_with("| `synod-")) {
         let [_, name, folder, _, dependencies, _] = row.split('|').collect::<Vec<_>>()[..] else {
             panic!("{row} must have four columns")
@@ -46,7 +47,7 @@ fn crate_table_equals_the_manifests() {
 
 #[test]
 fn named_files_exist() {
-    let page = read("docs/architecture.md");
+    let page = read("docs/design/architecture.md");
     let files: Vec<&str> = page.lines().flat_map(quoted).filter(|word| word.ends_with(".rs")).collect();
     assert!(files.len() >= 15, "only {files:?} were found");
     let missing: Vec<_> = files.iter().filter(|file| !workspace().join(file).is_file()).collect();

@@ -1,6 +1,6 @@
 //! What code cites is in the repository, and what a document links to is there.
 //!
-//! A citation is the name of a page in a comment, mostly as `docs: NAME.md`, and what follows it: sections in
+//! A citation is the name of a page in a comment, mostly as `docs: FOLDER/NAME.md`, and what follows it: sections in
 //! quotation marks, `rule 4`, `faults 4 to 6`, `scorecard 9`, `layers of testing, 5`. A section is a heading, or
 //! words in bold at the beginning of a paragraph or of an item. A number is an item of its section.
 
@@ -11,6 +11,9 @@ use synod_repository::{files, relative, workspace};
 /// At least so many citations and links there are: a search that finds fewer has gone blind.
 const MIN_CITATIONS: usize = 150;
 const MIN_LINKS: usize = 100;
+
+/// The folders of the manual.
+const FOLDERS: [&str; 5] = ["start", "guides", "operate", "reference", "design"];
 
 /// Words that lead to a section of their own, and what the section is called.
 const SERIES: [(&str, &str); 6] = [
@@ -77,8 +80,7 @@ fn citations(source: &str) -> Vec<Citation> {
 fn page(path: &str) -> Option<String> {
     let name = path.strip_prefix("docs/").unwrap_or(path);
     let small = name.starts_with(|c: char| c.is_ascii_lowercase());
-    let inside =
-        !name.contains('/') || ["decisions/", "guides/"].iter().any(|folder| name.starts_with(folder));
+    let inside = name.split_once('/').is_none_or(|(folder, _)| FOLDERS.contains(&folder));
     (small && inside).then(|| format!("docs/{name}.md"))
 }
 

@@ -22,7 +22,7 @@ fn median(cell: &str) -> &str {
 
 #[test]
 fn readme_has_the_measured_rates() {
-    let (readme, figures) = (read("README.md"), read("docs/benchmarks/figures.md"));
+    let (readme, figures) = (read("README.md"), read("docs/reference/benchmarks/figures.md"));
     let local_parts = figures.split("\n## ").filter(|part| !part.starts_with("`cloud"));
     let measured: Vec<_> = local_parts.flat_map(rows).collect();
 
@@ -41,9 +41,9 @@ fn readme_has_the_measured_rates() {
 
 #[test]
 fn sentences_have_the_measured_ratios_to_kafka() {
-    const BOTH: &[&str] = &["README.md", "docs/limitations.md"];
-    const LIMITATIONS: &[&str] = &["docs/limitations.md"];
-    let benchmarks = read("docs/benchmarks/README.md");
+    const BOTH: &[&str] = &["README.md", "docs/reference/limitations.md"];
+    const LIMITATIONS: &[&str] = &["docs/reference/limitations.md"];
+    let benchmarks = read("docs/reference/benchmarks/README.md");
     let targets = rows(&benchmarks);
     let column = targets[0].iter().position(|heading| *heading == "measured").expect("a column of results");
     for (workload, words_after_ratio, pages) in [

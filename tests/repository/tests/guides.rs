@@ -6,9 +6,11 @@ use synod_repository::{files, relative, workspace};
 
 /// The one documented way to put the program on the PATH.
 const EXPORT: &str = r#"export PATH="$PWD/target/bin:$PATH""#;
+/// The folders of the manual whose pages a reader follows.
+const GUIDE_FOLDERS: [&str; 3] = ["docs/start", "docs/guides", "docs/operate"];
 /// The pages whose own code is Rust. They may compile that code, but not Synod's programs.
 const RUST_PAGES: [&str; 4] =
-    ["docs/guides/rust.md", "examples/kv-rust/README.md", "sdk/conformance/README.md", "sdk/rust/README.md"];
+    ["docs/start/rust.md", "examples/kv-rust/README.md", "sdk/conformance/README.md", "sdk/rust/README.md"];
 const COMPILING_COMMANDS: [&str; 5] = ["cargo build", "cargo run", "cargo install", "cargo test", "rustc "];
 const PRODUCT_NAMES: [&str; 4] = ["synod-cli", "synod-operator", "synod", "kubectl-synod"];
 const PROFILE_FOLDERS: [&str; 3] = ["target/debug", "target/try", "target/release"];
@@ -16,7 +18,7 @@ const PROFILE_FOLDERS: [&str; 3] = ["target/debug", "target/try", "target/releas
 /// The path and text of each page that users follow.
 fn pages() -> Vec<(String, String)> {
     let mut paths = vec![workspace().join("README.md")];
-    for folder in ["docs/guides", "docs/runbooks", "examples", "sdk"] {
+    for folder in GUIDE_FOLDERS.into_iter().chain(["examples", "sdk"]) {
         paths.extend(files(&workspace().join(folder), &[".md"]));
     }
     paths.iter().map(|path| (relative(path), fs::read_to_string(path).expect("a page is text"))).collect()
@@ -56,7 +58,7 @@ fn other_builds_are_recognised() {
 fn guides_put_the_program_on_the_path_before_they_start_it() {
     let mut count = 0;
     for (page, text) in pages() {
-        let is_guide = page == "README.md" || page.starts_with("docs/guides/");
+        let is_guide = page == "README.md" || GUIDE_FOLDERS.iter().any(|folder| page.starts_with(folder));
         let Some((before, _)) = text.split_once("\nsynod dev ") else { continue };
         if is_guide {
             assert!(

@@ -1,4 +1,4 @@
-/* Multi-Paxos with reconfiguration, on disks that can lose the end of their WAL (docs: protocol.md).
+/* Multi-Paxos with reconfiguration, on disks that can lose the end of their WAL (docs: design/protocol.md).
  * README.md explains the abstractions, and cases.txt has the bounds.
  *
  * Property: no two values are chosen in one slot. A value is chosen once a quorum of the slot's voters has voted for it

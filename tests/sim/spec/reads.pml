@@ -1,5 +1,5 @@
 /*
- * Linearizable reads at a follower, with several requests and heartbeat rounds in flight (docs: protocol.md, "Leases and
+ * Linearizable reads at a follower, with several requests and heartbeat rounds in flight (docs: design/protocol.md, "Leases and
  * reads").
  *
  * Property: a read gets a point that covers every append that was acknowledged before the read arrived.

@@ -192,8 +192,9 @@ mod tests {
             let in_gate = gate.lines().any(|line| line == format!("stage make {target}"));
             let is_scheduled = scheduled.lines().any(|line| line.trim() == format!("- {target}"));
             assert!(in_gate || is_scheduled, "neither the gate nor the schedule runs {target}");
-            let documented = include_str!("../../../docs/testing.md").contains(&format!("`make {target}`"));
-            assert!(documented, "docs/testing.md lacks {target}");
+            let documented =
+                include_str!("../../../docs/reference/test-suites.md").contains(&format!("`make {target}`"));
+            assert!(documented, "docs/reference/test-suites.md lacks {target}");
         }
     }
 }

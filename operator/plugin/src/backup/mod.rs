@@ -1,4 +1,4 @@
-//! The commands for backups, restores and standbys. docs: guides/backup.md.
+//! The commands for backups, restores and standbys. docs: operate/backup.md.
 
 mod archives;
 mod in_place;

@@ -75,7 +75,7 @@ fn every_application_container_gets_the_socket_read_only() {
     }
 }
 
-/// docs: operator-rules.md, "Pod": PSS restricted. The list follows the Pod Security Standards.
+/// docs: design/operator-rules.md, "Pod": PSS restricted. The list follows the Pod Security Standards.
 #[test]
 fn sidecar_fits_pod_security_restricted() {
     let (alone, beside) = (pod(|_| {}), pod(template(application())));

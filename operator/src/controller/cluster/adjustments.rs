@@ -47,7 +47,7 @@ pub(super) async fn limit_autoscaler(
     desired.replicas = floor;
 }
 
-/// Asks for one more voter during a storage migration. docs: operator-rules.md, "Storage migration".
+/// Asks for one more voter during a storage migration. docs: design/operator-rules.md, "Storage migration".
 pub(super) fn add_spare(desired: &mut Desired, status: &PaxosClusterStatus) {
     if status.migrating_storage && (1..MAX_MEMBERS).contains(&desired.replicas) {
         desired.has_spare = true;

@@ -41,7 +41,7 @@ pub(crate) async fn run(ctx: Arc<Context>, namespace: Option<String>, stop: watc
     let clusters: Api<PartialObjectMeta<PaxosCluster>> = scoped_api(&ctx, namespace.as_deref());
     let (reader, writer) = reflector::store();
     // Changes of the status must not trigger a reconcile, only what users may
-    // change. docs: operator-rules.md, "status".
+    // change. docs: design/operator-rules.md, "status".
     let (counts, scope) = (Arc::clone(&ctx), namespace.clone().unwrap_or_default());
     let wanted = watcher(clusters, watcher::Config::default())
         .default_backoff()

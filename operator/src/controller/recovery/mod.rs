@@ -1,5 +1,5 @@
 //! Disaster recovery after the permanent loss of a quorum: the controller of [`PaxosRecovery`]. Only a user starts one, and
-//! only the report that the user has approved is executed. docs: operator-rules.md, rule 13.
+//! only the report that the user has approved is executed. docs: design/operator-rules.md, rule 13.
 
 pub mod plan;
 

@@ -1,4 +1,4 @@
-//! Decides which declarations of queues and schedules may be applied. docs: operator-rules.md, "Queues and schedules".
+//! Decides which declarations of queues and schedules may be applied. docs: design/operator-rules.md, "Queues and schedules".
 
 use std::collections::BTreeMap;
 

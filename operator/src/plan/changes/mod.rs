@@ -1,4 +1,4 @@
-//! Reviews the changes of a spec that could lose entries, or repeat or skip jobs. docs: operator-rules.md, "Changes that wait".
+//! Reviews the changes of a spec that could lose entries, or repeat or skip jobs. docs: design/operator-rules.md, "Changes that wait".
 //!
 //! The spec is compared with the log, never with an earlier spec, so an edit, a re-creation, a restore and a promotion are all
 //! the same case. The review is a pure function, which the reconcile and `kubectl synod plan` share.

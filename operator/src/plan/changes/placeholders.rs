@@ -1,4 +1,4 @@
-//! Keeps the jobs of a declaration that is not applied yet. docs: operator-rules.md, "Queues and schedules".
+//! Keeps the jobs of a declaration that is not applied yet. docs: design/operator-rules.md, "Queues and schedules".
 //!
 //! Each type that the spec gives a queue, and that the queue lacks, gets a *placeholder*: a queue without workers, which starts where
 //! the type was declared. So the log itself remembers that position, and retention keeps the entries. When the queue may take the

@@ -110,7 +110,7 @@ fn union_of_rules(live_rules: &[Rule], wanted_rules: &[Rule], default: Retention
 }
 
 /// Whether a category's streams may lose entries because of the rules for types, even if its own rule keeps more
-/// (docs: history.md, "Expiry").
+/// (docs: design/retention.md, "Expiry").
 fn may_shorten_streams(old: Option<Lifetime>, new: Option<Lifetime>, has_types: bool) -> bool {
     match (old, new) {
         // `keepLast` exempts a stream from the floors of types, which outlive their rules.

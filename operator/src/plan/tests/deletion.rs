@@ -1,4 +1,4 @@
-//! What happens to the PVCs when a PaxosCluster is deleted. docs: operator-rules.md, rule 14.
+//! What happens to the PVCs when a PaxosCluster is deleted. docs: design/operator-rules.md, rule 14.
 
 use super::fixture::Fixture;
 use crate::crd::WhenDeleted;

@@ -1,4 +1,4 @@
-//! Learners take the votes of lost members. docs: operator-rules.md, rule 8.
+//! Learners take the votes of lost members. docs: design/operator-rules.md, rule 8.
 
 use super::fixture::Fixture;
 use crate::plan::Step;

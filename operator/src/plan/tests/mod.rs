@@ -1,4 +1,4 @@
-//! Tests of the planner: one observed state in, one plan out. docs: operator-rules.md.
+//! Tests of the planner: one observed state in, one plan out. docs: design/operator-rules.md.
 
 mod bootstrap;
 mod budgets;

@@ -18,7 +18,7 @@ fn paused_and_deleting_do_nothing() {
     assert_eq!(f.blocker(), Some(BlockerKind::Deleting));
 }
 
-/// docs: operator-rules.md, rule 4, as a table: PVCs (ordinal, cluster, retired), whether the status names
+/// docs: design/operator-rules.md, rule 4, as a table: PVCs (ordinal, cluster, retired), whether the status names
 /// the log, desired size, resulting size.
 #[test]
 fn size_of_a_recreated_stateful_set() {

@@ -1,4 +1,4 @@
-//! What `Degraded` says about voters that run, but do not get the log. docs: operator-rules.md, "status".
+//! What `Degraded` says about voters that run, but do not get the log. docs: design/operator-rules.md, "status".
 
 use crate::crd::{ConditionType, Reason};
 use crate::model::names::MemberId;

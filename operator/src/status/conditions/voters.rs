@@ -14,7 +14,7 @@ pub(super) fn condition(view: &View<'_>) -> Option<ConditionValue> {
 }
 
 /// A disruption budget counts ready pods, not healthy sidecars. It cannot be lowered to compensate: Kubernetes would then let
-/// the unready pod go as well. docs: operator-rules.md, "Budget".
+/// the unready pod go as well. docs: design/operator-rules.md, "Budget".
 fn failing_applications_condition(view: &View<'_>) -> Option<ConditionValue> {
     let ordinals = (0..view.size()).filter(|ordinal| view.has_failing_application(*ordinal));
     let pods: Vec<String> = ordinals.map(|ordinal| view.desired.name.pod(ordinal)).collect();

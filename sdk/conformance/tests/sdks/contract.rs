@@ -54,7 +54,7 @@ fn cited_values(field: &str) -> BTreeSet<String> {
 
 #[test]
 fn every_rule_has_a_case() {
-    let contract = read("docs/sdk-contract.md");
+    let contract = read("docs/reference/sdk-contract.md");
     let rules = text_between(&contract, "## Rules", "\n## ").lines().filter_map(|line| {
         let title = line.split_once(". **").filter(|(number, _)| number.parse::<u8>().is_ok())?.1;
         Some(title.split_once(".**")?.0.to_owned())
@@ -64,7 +64,7 @@ fn every_rule_has_a_case() {
 
 #[test]
 fn every_limit_of_the_socket_has_a_case() {
-    let page = read("docs/guides/limits.md");
+    let page = read("docs/reference/limits.md");
     let limits = table_rows(text_between(&page, "## Appending", "## The volume"))
         .into_iter()
         .map(|row| row[0].to_owned());
@@ -86,7 +86,7 @@ fn collect_identifiers(folder: &Path, found: &mut BTreeSet<String>) {
 
 #[test]
 fn every_name_of_the_table_is_in_its_sdk() {
-    let contract = read("docs/sdk-contract.md");
+    let contract = read("docs/reference/sdk-contract.md");
     let table = table_rows(text_between(&contract, "## Names", "\n## "));
     assert!(table.len() > 20);
     let sources: [&[&str]; 4] = [

@@ -1,5 +1,5 @@
 //! Random sequences of valid and invalid calls of the Rust SDK, with cancellations, member faults and restores. The valid
-//! calls must behave as if the others had not been made (docs: sdk-contract.md).
+//! calls must behave as if the others had not been made (docs: reference/sdk-contract.md).
 //!
 //! `SYNOD_MISUSE_RUNS=N` runs N sequences from a fresh seed.
 

@@ -1,4 +1,4 @@
-// Package contract tests the rules of docs/sdk-contract.md that the conformance suite cannot express.
+// Package contract tests the rules of docs/reference/sdk-contract.md that the conformance suite cannot express.
 package contract
 
 import (

@@ -80,7 +80,7 @@ class Status:
 
 
 class Client:
-    """A connection to a log, for all threads of a process. It follows docs/sdk-contract.md.
+    """A connection to a log, for all threads of a process. It follows docs/reference/sdk-contract.md.
 
     Appends are appended exactly once and in the order of the calls, also if the leader, the member or the connection
     fails. Reads never show less than this client has seen.

@@ -1,4 +1,7 @@
-"""What a client connects to: a socket, or the client port of a log (docs: remote-access.md, "Direct clients")."""
+"""What a client connects to: a socket, or the client port of a log.
+
+See docs/reference/remote-access.md, "Direct clients".
+"""
 
 from __future__ import annotations
 

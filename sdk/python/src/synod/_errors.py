@@ -16,7 +16,7 @@ from synod.v1 import errors_pb2
 
 
 class Reason(str, enum.Enum):
-    """Why a request failed. docs/guides/troubleshooting.md says what to do about each."""
+    """Why a request failed. docs/operate/troubleshooting.md says what to do about each."""
 
     UNSPECIFIED = "UNSPECIFIED"
     NO_LEADER = "NO_LEADER"

@@ -177,7 +177,7 @@ test(`${SEEDS} random runs of the session's appends`, () => {
   for (const kind of ["appended", "notAppended", "unknown"] as const) assert.ok(seen[kind] > SEEDS, `${kind}: ${seen[kind]}`);
 });
 
-// docs: guides/recover.md
+// docs: operate/recover.md
 test("a log that lost its last entries gets a new session", () => {
   const [client, log] = [new Session(), new Log()];
   const append = (name: string): Completion | undefined => {

@@ -53,7 +53,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::service::{Interceptor, Routes};
 use tonic::{Request, Response, Status};
 
-/// Timeout for the leadership transfer in the preStop hook (docs: operator-rules.md, "Pod"). It is constant, like the pod's
+/// Timeout for the leadership transfer in the preStop hook (docs: design/operator-rules.md, "Pod"). It is constant, like the pod's
 /// grace period.
 const PREPARE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 

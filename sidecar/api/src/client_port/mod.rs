@@ -1,5 +1,5 @@
 //! The client port: the client API for remote clients, behind authentication and authorization
-//! (docs: remote-access.md).
+//! (docs: reference/remote-access.md).
 
 mod browsers;
 mod clients;

@@ -1,5 +1,5 @@
 //! Every decoder of bytes from outside: from peers, from the disk, from the socket. Only the fuzz targets in
-//! `tests/fuzz/` and the test over their corpus call these functions (docs: reliability.md, fault 53).
+//! `tests/fuzz/` and the test over their corpus call these functions (docs: reference/reliability.md, fault 53).
 //!
 //! Each accepts any bytes. It must neither panic nor use more memory than a small multiple of their length,
 //! and encoding what it accepted must give the same bytes again.

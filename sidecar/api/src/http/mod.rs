@@ -1,4 +1,4 @@
-//! The client API over HTTP and JSON, for clients without a gRPC library (docs: socket.md, "With curl").
+//! The client API over HTTP and JSON, for clients without a gRPC library (docs: reference/api.md, "With curl").
 //!
 //! [`routes`] gives each RPC a method and a path. Parameters, bodies, responses and the OpenAPI document are derived from the
 //! RPC's messages, and [`transcoder`] calls it. Only raw bodies and event streams have handlers of their own.

@@ -1,4 +1,4 @@
-//! The loopback port, for clients that cannot use a Unix socket (docs: socket.md, "The loopback port").
+//! The loopback port, for clients that cannot use a Unix socket (docs: reference/api.md, "The loopback port").
 //!
 //! It relays requests to the socket of its own process, which is a member or a proxy. So both serve the same API with the
 //! same limits on the port as on the socket. Each client connection gets its own connection to the socket.

@@ -1,5 +1,5 @@
 //! What a member does about a full disk: it waits for space before it starts, and reports its space to the core
-//! (docs: storage.md, "A full disk").
+//! (docs: design/storage.md, "A full disk").
 
 use super::{Config, StartError, finish_recovery, open_disk, server};
 use crate::admin::Access;
@@ -141,7 +141,7 @@ pub(super) async fn remove_obsolete_drafts(shared: Arc<Shared>, dir: PathBuf) {
 }
 
 /// Checks the disk's free space at intervals, passes it to the core with what the peers report about theirs, and
-/// publishes the core's decision on appends (docs: reliability.md, fault 11).
+/// publishes the core's decision on appends (docs: reference/reliability.md, fault 11).
 pub(super) async fn watch(shared: Arc<Shared>) {
     let space = shared.space();
     let mut reported = None;

@@ -1,4 +1,4 @@
-//! The proxy: a member's socket in any pod (docs: remote-access.md, "The proxy").
+//! The proxy: a member's socket in any pod (docs: reference/remote-access.md, "The proxy").
 //!
 //! For each connection to its socket it opens one tunnel to a member, and then only copies bytes. It never retries, merges or
 //! caches, so it cannot duplicate or lose anything: to a client, its failure looks like a member's restart.

@@ -1,4 +1,4 @@
-//! The queues and schedules that a PaxosCluster declares (docs: operator-rules.md, "Queues and schedules").
+//! The queues and schedules that a PaxosCluster declares (docs: design/operator-rules.md, "Queues and schedules").
 
 use super::queues::config;
 use super::read::consistency;

@@ -1,5 +1,5 @@
 //! The leader's follow-up work: it raises floors, ends expired streams, and follows deletions with cancellations and redaction
-//! markers (docs: history.md, "Follow-up work"). The decisions are in `synod-log`; these are the loops around them.
+//! markers (docs: design/retention.md, "Follow-up work"). The decisions are in `synod-log`; these are the loops around them.
 
 use super::queues;
 use std::sync::Arc;

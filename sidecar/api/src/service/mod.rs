@@ -38,7 +38,7 @@ use synod_proto::v1::{Reason, Resource};
 use tokio::time::Instant;
 use tonic::Extensions;
 
-/// Largest number of claims in flight at one member, waiting or not (docs: reliability.md, "Bounds").
+/// Largest number of claims in flight at one member, waiting or not (docs: reference/reliability.md, "Bounds").
 const MAX_CLAIMS: usize = 1_024;
 /// The same for requests to acquire a lock.
 const MAX_ACQUISITIONS: usize = 1_024;

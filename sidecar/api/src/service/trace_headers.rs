@@ -1,4 +1,4 @@
-//! Carries traces with the entries, from the appender to the readers (docs: tracing.md).
+//! Carries traces with the entries, from the appender to the readers (docs: reference/tracing.md).
 
 use synod_log::value::{Append, Entry, Operation, TRACE};
 use synod_log::{Settings, limits};

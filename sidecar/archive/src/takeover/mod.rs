@@ -1,5 +1,5 @@
 //! Decides which log a restore reads, when it may create the new one, and which markers it leaves
-//! (docs: backup.md, "Takeover"). The caller supplies the clock, so that the simulation runs these decisions.
+//! (docs: reference/backup.md, "Takeover"). The caller supplies the clock, so that the simulation runs these decisions.
 
 mod markers;
 

@@ -1,4 +1,4 @@
-//! What a running log does about other branches and logs in its directory (docs: backup.md, "Takeover").
+//! What a running log does about other branches and logs in its directory (docs: reference/backup.md, "Takeover").
 
 use super::{Source, Uploader};
 use crate::branches::Branch;

@@ -1,4 +1,4 @@
-//! `backup` and `restore` (docs: guides/backup.md).
+//! `backup` and `restore` (docs: operate/backup.md).
 
 mod options;
 mod report;

@@ -66,7 +66,7 @@ impl StoreOptions {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Backup")]
 pub(crate) struct BackupOptions {
-    /// Archive the log continuously to s3://BUCKET/PATH, gs://, az:// or a directory (docs/backup.md). Give all members
+    /// Archive the log continuously to s3://BUCKET/PATH, gs://, az:// or a directory (docs/reference/backup.md). Give all members
     /// the same.
     #[arg(long, env = "SYNOD_BACKUP", value_name = "URL")]
     backup: Option<String>,

@@ -1,4 +1,4 @@
-//! History files: the sealed entries of a range of the log, immutable, compressed and indexed (docs: storage.md, "History
+//! History files: the sealed entries of a range of the log, immutable, compressed and indexed (docs: design/storage.md, "History
 //! files"; decisions/0159).
 //!
 //! ```text

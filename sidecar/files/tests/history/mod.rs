@@ -351,7 +351,7 @@ fn damaged_tables_do_not_replace_their_file() {
     assert_eq!((std::fs::read(path).unwrap(), files_in(dir.path())), (bytes, 1));
 }
 
-/// The tables bound the size of a tiered log (docs: storage.md, "Eviction").
+/// The tables bound the size of a tiered log (docs: design/storage.md, "Eviction").
 #[test]
 fn tables_take_at_most_14_bytes_for_an_entry() {
     const COUNT: u64 = 500_000;

@@ -1,4 +1,4 @@
-//! The trim hold: the log is not trimmed past what its archive has (docs: backup.md, "The trim hold").
+//! The trim hold: the log is not trimmed past what its archive has (docs: reference/backup.md, "The trim hold").
 
 use crate::state_machine::Reply;
 use crate::types::Slot;

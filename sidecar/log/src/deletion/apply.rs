@@ -1,4 +1,4 @@
-//! Tombstones as they are applied, and the stages of their purge (docs: history.md, "Purging").
+//! Tombstones as they are applied, and the stages of their purge (docs: design/retention.md, "Purging").
 //!
 //! A deletion hides entries at once. Their bytes leave in stages, each with the index of the last deletion that has passed it:
 //!

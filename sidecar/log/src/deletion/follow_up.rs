@@ -1,4 +1,4 @@
-//! The steps of the leader's follow-up work, as apply takes them (docs: history.md, "Follow-up work").
+//! The steps of the leader's follow-up work, as apply takes them (docs: design/retention.md, "Follow-up work").
 //!
 //! Apply never reads entries, so it cannot know which streams expire or which share entries with an erased one. The leader searches
 //! from a cursor in the replicated state, and proposes a step that advances the cursor together with the markers that it has found. A

@@ -1,4 +1,4 @@
-//! Deletion: how a stream is deleted or erased, and how its bytes then leave every copy (docs: history.md).
+//! Deletion: how a stream is deleted or erased, and how its bytes then leave every copy (docs: design/retention.md).
 //!
 //! | file | content |
 //! |---|---|

@@ -1,4 +1,4 @@
-//! Each grant's part of the deletions that await their purge (docs: remote-access.md, "Quotas").
+//! Each grant's part of the deletions that await their purge (docs: reference/remote-access.md, "Quotas").
 
 use crate::arithmetic::Minus;
 use crate::grants::{GrantName, Share};

@@ -1,4 +1,4 @@
-//! Tombstones, and what remains of an entry after its deletion (docs: history.md, "Deletion").
+//! Tombstones, and what remains of an entry after its deletion (docs: design/retention.md, "Deletion").
 
 use super::tags::KeyRecord;
 use super::{

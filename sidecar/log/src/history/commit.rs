@@ -1,4 +1,4 @@
-//! The life of a task: its beginning, the members' reports, and its commit (docs: history.md, "Tasks").
+//! The life of a task: its beginning, the members' reports, and its commit (docs: design/retention.md, "Tasks").
 //!
 //! A task takes a while, and the log continues meanwhile. So it works from a copy of the state at its beginning, and the commit
 //! validates its outcome against the current state, as in optimistic concurrency control.

@@ -83,7 +83,7 @@ impl Default for Layout {
     }
 }
 
-/// The copy of a file on which members may rely in place of their own (docs: tiering.md).
+/// The copy of a file on which members may rely in place of their own (docs: design/tiering.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum RemoteCopy {

@@ -1,5 +1,5 @@
 //! History: the entries that have left the Paxos log for immutable files, and the decisions which of them remain (docs:
-//! history.md).
+//! design/retention.md).
 //!
 //! ```text
 //!   slots --seal--> file --rewrite--> file      a Task, which every member runs on its own Storage

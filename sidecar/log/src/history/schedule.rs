@@ -1,4 +1,4 @@
-//! Which seals and rewrites are due (docs: history.md, "Schedule"). A `volume` is the size of the leader's in bytes, or 0 if
+//! Which seals and rewrites are due (docs: design/retention.md, "Schedule"). A `volume` is the size of the leader's in bytes, or 0 if
 //! that is unknown.
 
 use super::command::Work;

@@ -1,4 +1,4 @@
-//! Configurations, which say who votes in which slot (docs: protocol.md,
+//! Configurations, which say who votes in which slot (docs: design/protocol.md,
 //! "Configurations").
 
 use super::genesis::Genesis;
@@ -257,7 +257,7 @@ impl Configurations {
     /// Validates `entry`, chosen in `slot`, and adds the configuration that it creates.
     ///
     /// Validity is decided at apply, from replicated state: the entry must be based on the latest version,
-    /// and no change may be pending (docs: protocol.md, "Configurations"). A change is pending while `slot <
+    /// and no change may be pending (docs: design/protocol.md, "Configurations"). A change is pending while `slot <
     /// effective_from`.
     ///
     /// # Errors

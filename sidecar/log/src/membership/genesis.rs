@@ -13,7 +13,7 @@ use minicbor::{Decode, Encode};
 use sha2::{Digest as _, Sha256};
 
 /// The cluster id, its bootstrap members, alpha, and the first settings: format level, limits, election timing
-/// (docs: protocol.md, "Configurations").
+/// (docs: design/protocol.md, "Configurations").
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Genesis {
     /// The id of the new cluster.

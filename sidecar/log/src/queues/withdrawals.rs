@@ -1,5 +1,5 @@
 //! Cancels or expedites jobs as part of an append, whose first entry is the marker for those without a record (docs:
-//! protocol.md, "Operations on jobs").
+//! design/protocol.md, "Operations on jobs").
 
 use super::command::{JobAction, QueueAction, QueueOperation, Withdrawal};
 use super::filter::Match;

@@ -1,4 +1,4 @@
-//! Whether a subscription can continue, and where its messages end (docs: history.md, "Readers that are behind").
+//! Whether a subscription can continue, and where its messages end (docs: design/retention.md, "Readers that are behind").
 
 use super::evidence::{Redactions, has_witnesses};
 use super::source::Source;

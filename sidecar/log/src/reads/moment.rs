@@ -1,4 +1,4 @@
-//! One read has one index and one predicate (docs: history.md, "Reads of several pages").
+//! One read has one index and one predicate (docs: design/retention.md, "Reads of several pages").
 //!
 //! The log is its own multi-version store: the state at an index follows from the entries up to it, and from the floors of that
 //! moment. The reader carries both from page to page, so any member can continue, and nothing is pinned.

@@ -1,4 +1,4 @@
-//! Whether the result of an earlier read can be continued (docs: history.md, "Readers that are behind").
+//! Whether the result of an earlier read can be continued (docs: design/retention.md, "Readers that are behind").
 
 use super::evidence::{Redactions, any_match, has_match, has_witnesses};
 use super::source::{Source, first_matches};

@@ -1,4 +1,4 @@
-//! Which stored entries are in the state of a stream. Reads and conditions share this predicate (docs: history.md, "Expiry").
+//! Which stored entries are in the state of a stream. Reads and conditions share this predicate (docs: design/retention.md, "Expiry").
 //!
 //! ```text
 //!   stored:   a  b  [tombstone]  c  d  e  f  g          d and g have expired by their type

@@ -1,4 +1,4 @@
-//! Floors: how far each type and each category has expired (docs: history.md, "Expiry").
+//! Floors: how far each type and each category has expired (docs: design/retention.md, "Expiry").
 //!
 //! Expiry is an operation in the log. It raises a floor, and state reads hide the entries at or below it. A file drops only
 //! entries that are hidden already, so a seal or a rewrite never changes what an application reads.

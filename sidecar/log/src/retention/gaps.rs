@@ -1,4 +1,4 @@
-//! What was removed from the log, by type and by category, so that a reader learns what it has missed (docs: history.md,
+//! What was removed from the log, by type and by category, so that a reader learns what it has missed (docs: design/retention.md,
 //! "Readers that are behind").
 //!
 //! The log cannot remember each removed entry. It remembers the highest removed index for each name, which can only overstate a gap.

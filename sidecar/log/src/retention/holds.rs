@@ -1,4 +1,4 @@
-//! What each grant holds across the tables, and how that holds back retention (docs: remote-access.md, "Quotas").
+//! What each grant holds across the tables, and how that holds back retention (docs: reference/remote-access.md, "Quotas").
 //!
 //! Consumers, checkpoints and queues *hold* the entries that they still need, even after these have expired. A local client may do
 //! so indefinitely. A grant can have a *hold limit*, so that one tenant cannot fill the disk of all. With a retention of 7 days and

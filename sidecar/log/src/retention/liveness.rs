@@ -1,4 +1,4 @@
-//! Whether a file must keep an entry (docs: history.md, "Expiry").
+//! Whether a file must keep an entry (docs: design/retention.md, "Expiry").
 //!
 //! An entry stays while a state read can return it. Ages do not decide that, only the floors and the markers in the log do.
 

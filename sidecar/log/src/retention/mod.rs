@@ -1,4 +1,4 @@
-//! Retention: which entries expire, and who may hold them back (docs: history.md, "Retention"). [`crate::history`] defines the terms, and
+//! Retention: which entries expire, and who may hold them back (docs: design/retention.md, "Retention"). [`crate::history`] defines the terms, and
 //! removes the expired entries from its files.
 //!
 //! | file | content |

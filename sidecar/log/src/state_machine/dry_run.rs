@@ -1,5 +1,5 @@
 //! What a request would do to the applied state, so that one without an effect takes no space in the log (docs:
-//! storage.md, "Requests without an effect").
+//! design/storage.md, "Requests without an effect").
 
 use super::SystemState;
 use super::command::Operation;

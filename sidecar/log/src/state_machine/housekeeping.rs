@@ -1,5 +1,5 @@
 //! What a leader proposes without a client's request: snapshot points, trims, and empty batches that advance log time (docs:
-//! protocol.md, "Snapshots, checkpoints, trim").
+//! design/protocol.md, "Snapshots, checkpoints, trim").
 //!
 //! These decisions depend on queues, locks, consumers and retention, so they are here and not in the consensus crate.
 
@@ -82,7 +82,7 @@ impl SystemState {
     }
 
     /// How long the log may be without a batch; `None` if nothing waits for log time. Only batches advance log time, so the
-    /// leader of an idle log proposes empty ones (docs: settings.md, "Log time").
+    /// leader of an idle log proposes empty ones (docs: reference/settings.md, "Log time").
     pub fn longest_pause(&self) -> Option<Duration> {
         // Log time stands still, so no batch would end the wait.
         if self.is_demoted() {

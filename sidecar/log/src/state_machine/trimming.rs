@@ -1,4 +1,4 @@
-//! Trimming: the snapshot points of the log, and the one at which it begins (docs: protocol.md, "Snapshots").
+//! Trimming: the snapshot points of the log, and the one at which it begins (docs: design/protocol.md, "Snapshots").
 
 use crate::limits;
 use crate::retention::SnapshotPoint;

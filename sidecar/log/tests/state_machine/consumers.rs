@@ -7,7 +7,7 @@ use synod_log::state_machine::{ApplyError, Reply};
 use synod_log::value::{ConsumerOperation, Identity, Operation, Value};
 use synod_log::{Index, Slot, SystemState};
 
-/// docs: socket.md, "Consumers": a consumer that was inactive for its expiry is removed, and no longer
+/// docs: reference/api.md, "Consumers": a consumer that was inactive for its expiry is removed, and no longer
 /// prevents a trim.
 #[test]
 fn inactive_consumer_expires() {
@@ -62,7 +62,7 @@ fn inactive_consumer_expires() {
     assert!(pass(&mut state, 1_000_000));
 }
 
-/// docs: socket.md, "Consumers": only `Seek` moves a position back, and only within the log.
+/// docs: reference/api.md, "Consumers": only `Seek` moves a position back, and only within the log.
 #[test]
 fn seek_moves_a_consumer_within_the_log() {
     let mut state = state(Limits::default());

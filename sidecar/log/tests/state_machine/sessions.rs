@@ -1,8 +1,8 @@
-//! docs: protocol.md, "Sessions: exactly once": duplicates are detected at apply, from replicated state.
+//! docs: design/protocol.md, "Sessions: exactly once": duplicates are detected at apply, from replicated state.
 
 use super::*;
 
-/// reliability.md, fault 39: a retry gets the same index, and adds no second entry.
+/// reference/reliability.md, fault 39: a retry gets the same index, and adds no second entry.
 #[test]
 fn duplicate_gets_the_first_response() {
     let mut state = state(Limits::default());
@@ -169,7 +169,7 @@ fn other_headers_are_other_content() {
     }
 }
 
-/// docs: tracing.md: a retried append has another span, and is still a duplicate.
+/// docs: reference/tracing.md: a retried append has another span, and is still a duplicate.
 #[test]
 fn trace_header_is_ignored_in_duplicate_detection() {
     let mut state = state(Limits::default());

@@ -62,7 +62,7 @@ impl PeerService {
 }
 
 /// Addresses of a peer that has dialled this member: the one that it advertises, and the advertised port at
-/// the address it came from, because a name may not resolve for a while (docs: operator-rules.md, "Network").
+/// the address it came from, because a name may not resolve for a while (docs: design/operator-rules.md, "Network").
 fn peer_addresses(advertised: String, remote: Option<SocketAddr>) -> Vec<String> {
     let port = advertised.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
     let direct = remote.zip(port).map(|(remote, port)| SocketAddr::new(remote.ip(), port).to_string());

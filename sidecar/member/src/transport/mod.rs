@@ -1,5 +1,5 @@
 //! Connections between members: three outgoing streams for each peer, so that a large response never delays a
-//! heartbeat (docs: architecture.md, "The member").
+//! heartbeat (docs: design/architecture.md, "The member").
 //!
 //! Each member dials every address that it knows, and learns from the greeting who is there: an
 //! address is never an identity. Incoming streams carry the other direction. Any message may be lost;
@@ -75,7 +75,7 @@ fn build_greeting(identity: &Identity) -> Greeting {
 pub enum GreetingError {
     /// The peer uses another wire format.
     #[error(
-        "speaks wire format {found}, this member speaks {}: their versions cannot be in one cluster (docs/guides/upgrade.md)",
+        "speaks wire format {found}, this member speaks {}: their versions cannot be in one cluster (docs/operate/upgrade.md)",
         synod_proto::FORMAT_VERSION
     )]
     Format {
@@ -96,7 +96,7 @@ pub enum GreetingError {
     },
     /// The peer runs in another namespace.
     #[error(
-        "runs in namespace {found}, this member in {own}: one of them is a restored copy (docs/guides/backup.md)"
+        "runs in namespace {found}, this member in {own}: one of them is a restored copy (docs/operate/backup.md)"
     )]
     Namespace {
         /// The peer's namespace.
@@ -287,7 +287,7 @@ mod tests {
         assert!(accepts("prod", "") && accepts("", "prod"), "a member outside Kubernetes");
     }
 
-    /// docs: reliability.md, fault 44: a pod address that another cluster uses now.
+    /// docs: reference/reliability.md, fault 44: a pod address that another cluster uses now.
     #[test]
     fn invalid_greetings_are_rejected() {
         let own = identity(1, Some(7));

@@ -1,4 +1,4 @@
-//! Resolves the name of a peer, and falls back to its last address while DNS is slow or down (docs: operator-rules.md,
+//! Resolves the name of a peer, and falls back to its last address while DNS is slow or down (docs: design/operator-rules.md,
 //! "Network").
 
 use std::io;

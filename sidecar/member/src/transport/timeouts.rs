@@ -1,5 +1,5 @@
 //! The timeouts of the connections to one address. They follow the measured round trip, and back off where that is not
-//! enough: queues, packet loss and a starved process do not show in the round trip of an idle path (docs: settings.md,
+//! enough: queues, packet loss and a starved process do not show in the round trip of an idle path (docs: reference/settings.md,
 //! "How timeouts adapt").
 
 use std::time::Duration;
@@ -61,7 +61,7 @@ impl Timeouts {
     }
 
     /// For the control connection. One on which nothing arrives is dialled again, without waiting for TCP's own
-    /// retransmission (docs: operator-rules.md, "Network").
+    /// retransmission (docs: design/operator-rules.md, "Network").
     pub(super) fn keep_alive(&self, round_trip: Duration) -> KeepAlive {
         let timeout = self.ping.max(round_trip * ROUND_TRIPS_PER_PING).min(MAX_PING);
         KeepAlive { interval: Duration::from_millis(500), timeout, stall: MIN_STALL.max(2 * timeout) }

@@ -1,4 +1,4 @@
-//! Limits a grant to some categories of streams (docs: remote-access.md, "Categories").
+//! Limits a grant to some categories of streams (docs: reference/remote-access.md, "Categories").
 
 use serde::Deserialize;
 use std::collections::BTreeSet;

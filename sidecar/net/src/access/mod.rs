@@ -1,4 +1,4 @@
-//! Authentication and authorization of remote clients (docs: remote-access.md).
+//! Authentication and authorization of remote clients (docs: reference/remote-access.md).
 //!
 //! A client presents a JWT, which is verified locally against the keys of its issuer. The access file maps the token's
 //! issuer and subject to a grant. The file is reloaded while the member runs, and every check uses its current content.

@@ -1,4 +1,4 @@
-//! The access file: issuers and grants, as JSON (docs: remote-access.md, "The access file").
+//! The access file: issuers and grants, as JSON (docs: reference/remote-access.md, "The access file").
 //!
 //! Unknown fields are errors: one from a later version may be a restriction, which must not be ignored.
 

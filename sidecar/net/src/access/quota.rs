@@ -1,4 +1,4 @@
-//! The quotas of a grant, and the enforcement of its rates at one member (docs: remote-access.md, "Quotas").
+//! The quotas of a grant, and the enforcement of its rates at one member (docs: reference/remote-access.md, "Quotas").
 
 use crate::runtime::rate_limit::Throttle;
 use serde::Deserialize;

@@ -1,6 +1,6 @@
 //! Connections that listeners accept: limited per source, before and after their handshake, and closed if
 //! they do not identify themselves in time. Every port and socket of a member gets its connections from
-//! here (docs: reliability.md, "Bounds").
+//! here (docs: reference/reliability.md, "Bounds").
 
 mod admission;
 mod authority;

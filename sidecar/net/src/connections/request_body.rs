@@ -1,5 +1,5 @@
 //! The bodies of requests, which count against a budget while they are in memory
-//! (docs: reliability.md, "Bounds").
+//! (docs: reference/reliability.md, "Bounds").
 
 use super::admission::WorkGuard;
 use super::fair_share::{Account, BudgetExhausted, CancelReason, CancelToken, FairBudget, SharePermit};

@@ -1,5 +1,5 @@
 //! The bodies of responses, which count against a budget until they have left memory
-//! (docs: reliability.md, "Bounds").
+//! (docs: reference/reliability.md, "Bounds").
 
 use super::admission::{OpenRequest, WorkGuard};
 use super::fair_share::{Account, BudgetExhausted, CancelToken, SharePermit};

@@ -398,7 +398,7 @@ impl<L: Accept> Incoming<L> {
     }
 
     /// The next connection. A failed accept or handshake never ends the listener
-    /// (docs: reliability.md, fault 55).
+    /// (docs: reference/reliability.md, fault 55).
     pub async fn next(&mut self) -> Connection<L::Stream> {
         loop {
             tokio::select! {

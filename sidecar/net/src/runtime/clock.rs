@@ -12,7 +12,7 @@ const CLOCK: ClockId = ClockId::Boottime;
 const CLOCK: ClockId = ClockId::Monotonic;
 
 /// Nanoseconds since the machine booted, suspended time included (CLOCK_BOOTTIME). Leases and timeouts are
-/// measured with it (docs: protocol.md, "Leases and reads").
+/// measured with it (docs: design/protocol.md, "Leases and reads").
 pub fn now() -> Instant {
     let time = clock_gettime(CLOCK);
     let seconds = u64::try_from(time.tv_sec).unwrap_or(0);

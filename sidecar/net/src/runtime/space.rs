@@ -1,4 +1,4 @@
-//! Measures the free space on the disk (docs: reliability.md, fault 11). The core decides what follows from it: see
+//! Measures the free space on the disk (docs: reference/reliability.md, fault 11). The core decides what follows from it: see
 //! [`synod_paxos::space`].
 //!
 //! A part of the reserve is a file, the ballast. If something else has filled the volume to the last byte,

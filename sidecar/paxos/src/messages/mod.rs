@@ -29,7 +29,7 @@ pub use snapshots::{SnapshotChunk, SnapshotRequest};
 use crate::slot_record::SlotRecord;
 use core::fmt;
 
-/// Which of the three streams to a peer carries a message (docs: architecture.md, "The member").
+/// Which of the three streams to a peer carries a message (docs: design/architecture.md, "The member").
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lane {
     /// Small, urgent messages.
@@ -116,7 +116,7 @@ impl Message {
     }
 
     /// Whether the message must wait until a write of its sender is durable: a promise, a vote, or the first
-    /// message of a new ballot (docs: protocol.md, "Acceptor" and "Leader", rule 2).
+    /// message of a new ballot (docs: design/protocol.md, "Acceptor" and "Leader", rule 2).
     pub fn is_gated(&self) -> bool {
         matches!(self, Message::Promise(_) | Message::Accepted(_) | Message::Prepare(_))
     }

@@ -1,4 +1,4 @@
-//! Membership changes, retirement of removed members, and leadership transfer (docs: protocol.md,
+//! Membership changes, retirement of removed members, and leadership transfer (docs: design/protocol.md,
 //! "Configurations", "Leases and reads", leadership transfer).
 
 use super::Node;

@@ -5,7 +5,7 @@
 //! promised ballot and the proposer are fields of `Node`, since `acceptor`, `election`, `proposer`
 //! and `learner` decide on them together.
 //!
-//! | folder | rules of docs: protocol.md | modules inside |
+//! | folder | rules of docs: design/protocol.md | modules inside |
 //! |---|---|---|
 //! | `identity` | genesis, handshake, quarantining, tombstones | a peer's incarnations; an unreadable end of the WAL; forks |
 //! | `election` | leader contact, pre-vote, Prepare, stepping down | evidence of a dead leader |

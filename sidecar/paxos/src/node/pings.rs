@@ -1,4 +1,4 @@
-//! Pings between all members, and what a member concludes from them (docs: protocol.md, "Slow disks and networks").
+//! Pings between all members, and what a member concludes from them (docs: design/protocol.md, "Slow disks and networks").
 
 use super::Node;
 use crate::messages::{Ping, Pong};

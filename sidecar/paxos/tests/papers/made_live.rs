@@ -64,7 +64,7 @@ fn a_replica_with_an_empty_disk_has_no_vote() {
 }
 
 /// Section 5.1 lets a replica with a lost disk rejoin as a non-voting member until it has seen a whole
-/// instance. Under the old identity that is unsafe (docs: reliability.md, fault 27), so a disk that is behind
+/// instance. Under the old identity that is unsafe (docs: reference/reliability.md, fault 27), so a disk that is behind
 /// what its peers remember is quarantined permanently.
 #[test]
 fn wiped_replica_does_not_rejoin_under_its_old_id() {

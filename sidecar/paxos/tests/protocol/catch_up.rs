@@ -1,4 +1,4 @@
-//! docs: protocol.md, "Snapshots, checkpoints, trim": "Transfer: chunked, resumable, verified, rate-limited, off the
+//! docs: design/protocol.md, "Snapshots, checkpoints, trim": "Transfer: chunked, resumable, verified, rate-limited, off the
 //! leader where possible ... each retry is faster."
 
 use crate::common::lab::{Lab, m};

@@ -1,5 +1,5 @@
-//! docs: protocol.md, "Integrity": chains are compared, and a member is quarantined only when it differs from an
-//! agreeing quorum; reliability.md, fault 57.
+//! docs: design/protocol.md, "Integrity": chains are compared, and a member is quarantined only when it differs from an
+//! agreeing quorum; reference/reliability.md, fault 57.
 
 use super::append;
 use crate::common::lab::{Lab, inject};

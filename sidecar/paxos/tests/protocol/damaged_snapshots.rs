@@ -1,4 +1,4 @@
-//! Snapshots that are damaged on the disk (docs: storage.md, "The scrubber").
+//! Snapshots that are damaged on the disk (docs: design/storage.md, "The scrubber").
 
 use super::snapshots::{append_entries, lab_with_retention, run_heartbeat};
 use crate::common::lab::{Lab, inject, m};
@@ -8,7 +8,7 @@ use synod_paxos::messages::{SnapshotChunk, SnapshotRequest};
 use synod_paxos::status::MemberState;
 use synod_paxos::{Input, Message, Notice, Output, Slot};
 
-/// docs: storage.md, "The scrubber": a snapshot that is found damaged is rewritten from memory.
+/// docs: design/storage.md, "The scrubber": a snapshot that is found damaged is rewritten from memory.
 #[test]
 fn a_damaged_snapshot_is_written_again() {
     let mut lab = lab_with_retention();

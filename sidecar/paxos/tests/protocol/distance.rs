@@ -1,4 +1,4 @@
-//! docs: protocol.md, "Slow disks and networks": the rules one by one. The simulator checks them together.
+//! docs: design/protocol.md, "Slow disks and networks": the rules one by one. The simulator checks them together.
 
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};

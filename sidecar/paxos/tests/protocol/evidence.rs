@@ -1,4 +1,4 @@
-//! docs: protocol.md, "Evidence of a dead leader".
+//! docs: design/protocol.md, "Evidence of a dead leader".
 
 use crate::common::lab::{Lab, ballot, inject, m};
 use std::time::Duration;

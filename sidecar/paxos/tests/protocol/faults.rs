@@ -1,4 +1,4 @@
-//! Faults of docs: reliability.md that the simulator does not cause.
+//! Faults of docs: reference/reliability.md that the simulator does not cause.
 
 use super::{batch, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
@@ -6,7 +6,7 @@ use std::time::Duration;
 use synod_paxos::messages::{Counters, Prepare};
 use synod_paxos::{ClusterId, Incarnation, Incoming, Input, Slot};
 
-/// reliability.md, fault 7: the entry may have been acknowledged, so its slot must not get another value.
+/// reference/reliability.md, fault 7: the entry may have been acknowledged, so its slot must not get another value.
 #[test]
 fn an_entry_that_is_damaged_on_all_members_stops_the_log() {
     let mut lab = Lab::new(3, |_, disk| {
@@ -24,7 +24,7 @@ fn an_entry_that_is_damaged_on_all_members_stops_the_log() {
     }
 }
 
-/// reliability.md, fault 44: a message for another cluster or member has no effect.
+/// reference/reliability.md, fault 44: a message for another cluster or member has no effect.
 #[test]
 fn a_message_for_a_former_owner_of_the_address_is_dropped() {
     for (cluster, to, is_taken) in [(CLUSTER, 1, true), (ClusterId([1; 16]), 1, false), (CLUSTER, 3, false)] {

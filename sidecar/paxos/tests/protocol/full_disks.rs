@@ -1,4 +1,4 @@
-//! A member without space drops entries only while the quorum can do without it (docs: storage.md, "A full disk").
+//! A member without space drops entries only while the quorum can do without it (docs: design/storage.md, "A full disk").
 
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, m};

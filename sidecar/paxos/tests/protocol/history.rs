@@ -1,4 +1,4 @@
-//! Trims, promotions and retirements wait for history files: docs: history.md, "Safety".
+//! Trims, promotions and retirements wait for history files: docs: design/retention.md, "Safety".
 
 use super::levels::{change, join};
 use crate::common::lab::{Lab, m};

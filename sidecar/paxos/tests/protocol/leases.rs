@@ -1,4 +1,4 @@
-//! docs: protocol.md, "Leases and reads".
+//! docs: design/protocol.md, "Leases and reads".
 
 use super::append;
 use crate::common::lab::{Lab, ballot, m};

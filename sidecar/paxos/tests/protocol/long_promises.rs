@@ -1,4 +1,4 @@
-//! docs: protocol.md, "Acceptor": promises in "flow-controlled chunks" that take longer than an election
+//! docs: design/protocol.md, "Acceptor": promises in "flow-controlled chunks" that take longer than an election
 //! timeout.
 
 use super::batch;

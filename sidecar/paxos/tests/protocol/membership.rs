@@ -1,4 +1,4 @@
-//! Changes of the membership: docs: protocol.md, "Configurations".
+//! Changes of the membership: docs: design/protocol.md, "Configurations".
 
 use crate::common::lab::{CLUSTER, Lab, TERM_KEY, accepted, ballot, inject, m};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Rules of docs: protocol.md, with a test for each. The tests control every message and every write.
+//! Rules of docs: design/protocol.md, with a test for each. The tests control every message and every write.
 
 mod catch_up;
 mod chains;

@@ -1,4 +1,4 @@
-//! Rules of docs: protocol.md that none of the longer scenarios covers on its own.
+//! Rules of docs: design/protocol.md that none of the longer scenarios covers on its own.
 
 use super::{append, batch, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, TERM_KEY, accepted, ballot, inject, m};
@@ -90,7 +90,7 @@ fn a_leader_that_learns_another_batch_in_its_slot_steps_down() {
     }
 }
 
-/// "Election": only a voter "whose applied prefix is up to its known chosen prefix campaigns" (reliability.md,
+/// "Election": only a voter "whose applied prefix is up to its known chosen prefix campaigns" (reference/reliability.md,
 /// fault 28).
 #[test]
 fn a_member_behind_the_chosen_prefix_learns_before_it_campaigns() {

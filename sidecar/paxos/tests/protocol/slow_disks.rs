@@ -1,5 +1,5 @@
-//! A follower with a disk slower than the log keeps a bounded part of it in memory (docs: reliability.md,
-//! "Bounds"). A leader with such a disk transfers leadership (docs: protocol.md, "Leadership transfer").
+//! A follower with a disk slower than the log keeps a bounded part of it in memory (docs: reference/reliability.md,
+//! "Bounds"). A leader with such a disk transfers leadership (docs: design/protocol.md, "Leadership transfer").
 
 use crate::common::lab::{CLUSTER, Lab, TERM_KEY, ballot, inject, m};
 use bytes::Bytes;

@@ -1,5 +1,5 @@
 //! Links with a rate of 1 MB/s: everything is delivered at that rate, and nothing is sent twice (docs:
-//! reliability.md, "Slow links").
+//! reference/reliability.md, "Slow links").
 
 use super::batch;
 use crate::common::lab::{Lab, accepted, ballot, m};

@@ -1,4 +1,4 @@
-//! Memory bounds hold for small items, too: each counts for more than its payload (docs: reliability.md, "Bounds").
+//! Memory bounds hold for small items, too: each counts for more than its payload (docs: reference/reliability.md, "Bounds").
 
 use super::append;
 use crate::common::lab::{Lab, m};

@@ -1,4 +1,4 @@
-//! However long the trim was held back, the log has a snapshot point to trim to (docs: storage.md, "A full disk").
+//! However long the trim was held back, the log has a snapshot point to trim to (docs: design/storage.md, "A full disk").
 
 use super::snapshots::{append_entries, lab_with_retention, run_heartbeat};
 use crate::common::lab::Lab;

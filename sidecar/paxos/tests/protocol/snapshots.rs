@@ -1,4 +1,4 @@
-//! docs: protocol.md, "Snapshots, checkpoints, trim".
+//! docs: design/protocol.md, "Snapshots, checkpoints, trim".
 
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
@@ -86,7 +86,7 @@ fn consumer_blocks_a_trim() {
     assert_eq!(state.trimming().base, system.trimming().base);
 }
 
-/// docs: storage.md, "A full disk": a log without a retention also has snapshot points, so that a lower retention can
+/// docs: design/storage.md, "A full disk": a log without a retention also has snapshot points, so that a lower retention can
 /// free space at once.
 #[test]
 fn log_without_retention_has_snapshot_points() {
@@ -125,7 +125,7 @@ fn log_without_retention_has_snapshot_points() {
     }
 }
 
-/// docs: socket.md, "Consumers": a late advance does not restore a removed consumer, which would prevent
+/// docs: reference/api.md, "Consumers": a late advance does not restore a removed consumer, which would prevent
 /// trims forever, since no owner would move it.
 #[test]
 fn removed_consumer_cannot_be_advanced() {
@@ -307,7 +307,7 @@ fn install_preserves_the_promise_and_later_votes() {
 }
 
 /// "A snapshot at s: slot, index, every configuration governing s+1 ... s+alpha, sessions, log time, consumers,
-/// trim point, chain(s), format level": the installed state is exactly the original one (reliability.md,
+/// trim point, chain(s), format level": the installed state is exactly the original one (reference/reliability.md,
 /// fault 34).
 #[test]
 fn installed_state_is_complete() {
@@ -345,7 +345,7 @@ fn installed_state_is_complete() {
     assert_eq!(late.member(3).node.system(), Some(&state));
 }
 
-/// reliability.md, fault 5: a damaged snapshot is rejected.
+/// reference/reliability.md, fault 5: a damaged snapshot is rejected.
 #[test]
 fn a_damaged_snapshot_is_rejected() {
     let mut lab = lab_with_retention();

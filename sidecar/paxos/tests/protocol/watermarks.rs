@@ -1,4 +1,4 @@
-//! docs: protocol.md, "Leader", 6: followers learn at once what their clients wait for. No time passes in these tests, so
+//! docs: design/protocol.md, "Leader", 6: followers learn at once what their clients wait for. No time passes in these tests, so
 //! no heartbeat can tell them.
 
 use super::append;

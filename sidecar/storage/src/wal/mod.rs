@@ -10,7 +10,7 @@
 //! before anything else. Rare kinds of writes, and entries too large to be written twice, go directly to the
 //! database, after all waiting records. The first commit of a generation of the write counter, such as a promise, is in
 //! both before it returns. Why, and what was measured: docs: decisions/0055; the layout:
-//! docs/storage.md, "The WAL".
+//! docs/design/storage.md, "The WAL".
 
 mod file;
 mod purge;

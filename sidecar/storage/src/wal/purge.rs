@@ -1,4 +1,4 @@
-//! Removes the bytes of trimmed slots from the WAL and the segments (docs: storage.md, "Purging a volume").
+//! Removes the bytes of trimmed slots from the WAL and the segments (docs: design/storage.md, "Purging a volume").
 
 use super::LogStorage;
 use super::file::FILE_NAMES;

@@ -1,4 +1,4 @@
-//! Replaying the WAL after a crash, and telling a torn write from damage (docs: storage.md, "The WAL").
+//! Replaying the WAL after a crash, and telling a torn write from damage (docs: design/storage.md, "The WAL").
 //!
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
 

@@ -1,5 +1,5 @@
 //! Compares Synod with PostgreSQL and Kafka on the work that applications have: commands, appends and scans.
-//! docs/benchmarks/README.md describes the method.
+//! docs/reference/benchmarks/README.md describes the method.
 //!
 //! The programs of tests/bench/applications generate and time all load, so the results are valid without a release build of this
 //! program.

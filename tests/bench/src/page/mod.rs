@@ -1,4 +1,4 @@
-//! Writes docs/benchmarks from the report: tables and plots.
+//! Writes docs/reference/benchmarks from the report: tables and plots.
 
 mod applications;
 mod scale;
@@ -18,7 +18,7 @@ use std::fs;
 use std::path::Path;
 use svg::{Axis, Line, Scale, chart};
 
-const FOLDER: &str = "docs/benchmarks";
+const FOLDER: &str = "docs/reference/benchmarks";
 
 /// Results that are not on the main page, and so may be of another commit.
 const OTHER_RESULTS: [&str; 4] = ["soak", "streams, growth", "start", "backup"];

@@ -1,4 +1,4 @@
-//! Writes docs/benchmarks/scale.md: how costs grow, and what that says about larger machines. Also the page of the soak test.
+//! Writes docs/reference/benchmarks/scale.md: how costs grow, and what that says about larger machines. Also the page of the soak test.
 
 use super::svg::{Axis, Line, chart};
 use super::{FOLDER, describe_run, replace_results};
@@ -29,7 +29,7 @@ struct Machine {
 
 const MACHINE: Machine = Machine { cores: 8.0, network: 25e9 / 8.0, disk: 1e9 };
 /// The part of the leader's CPU time that a single thread must spend: the core, which decides one message after the
-/// other (docs/benchmarks/log.md has the profile).
+/// other (docs/reference/benchmarks/log.md has the profile).
 const SERIAL_FRACTION: f64 = 0.2;
 /// Bytes that go over the network with each entry, beside its own.
 const FRAME_OVERHEAD_BYTES: f64 = 40.0;

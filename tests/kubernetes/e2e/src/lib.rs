@@ -311,10 +311,10 @@ mod tests {
         (tests, fs::read_to_string(root.join(page)).unwrap())
     }
 
-    /// Every test that docs/capabilities.md names exists.
+    /// Every test that docs/reference/capabilities.md names exists.
     #[test]
     fn each_capability_has_a_test() {
-        let (tests, page) = test_sources_and_page("docs/capabilities.md");
+        let (tests, page) = test_sources_and_page("docs/reference/capabilities.md");
         let cells = page.lines().filter_map(|line| line.strip_suffix("` |")?.rsplit_once("| `"));
         let named: Vec<&str> = cells.map(|(_, name)| name).collect();
         assert!(named.len() > 15, "{named:?}");
@@ -323,10 +323,10 @@ mod tests {
         }
     }
 
-    /// Each failure mode in docs/operator-rules.md has a test whose name begins with its number.
+    /// Each failure mode in docs/design/operator-rules.md has a test whose name begins with its number.
     #[test]
     fn each_failure_mode_has_a_test() {
-        let (tests, rules) = test_sources_and_page("docs/operator-rules.md");
+        let (tests, rules) = test_sources_and_page("docs/design/operator-rules.md");
         let modes = rules.lines().filter_map(|line| line.strip_prefix("| F")?.split_once(" | "));
         let modes: Vec<&str> = modes.map(|(number, _)| number).collect();
         assert_eq!(modes.len(), 23, "{modes:?}");

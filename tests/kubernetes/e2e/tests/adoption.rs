@@ -1,4 +1,4 @@
-//! Objects that have lost their owner are adopted (docs: operator.md, "Adoption").
+//! Objects that have lost their owner are adopted (docs: reference/operator.md, "Adoption").
 
 use serde_json::{Value, json};
 use synod_e2e::Test;

@@ -1,4 +1,4 @@
-//! Continuous backup to an S3 server in a pod, and restores from it (docs: guides/backup.md).
+//! Continuous backup to an S3 server in a pod, and restores from it (docs: operate/backup.md).
 
 use std::process::Command;
 use std::time::Instant;

@@ -35,7 +35,7 @@ fn install_manifest_gives_a_log_that_scales() {
     assert!(status.contains("log-0") && status.contains("log-2"), "{status}");
 }
 
-/// docs: operator-rules.md, rule 10: an entry in the log turns leases on while the cluster runs. No pod
+/// docs: design/operator-rules.md, rule 10: an entry in the log turns leases on while the cluster runs. No pod
 /// restarts, the membership stays, and from then on the leader reads without a round.
 #[test]
 #[ignore = "suite: kubernetes"]

@@ -1,4 +1,4 @@
-//! Certificates provided by a user, on a real Kubernetes and under load (docs: operator.md, "Certificates").
+//! Certificates provided by a user, on a real Kubernetes and under load (docs: reference/operator.md, "Certificates").
 //! `day_two.rs` covers those that the operator issues.
 
 use std::process::Command;

@@ -196,7 +196,7 @@ fn chart_ships_the_tested_alerts_and_dashboard() {
     }
     assert_eq!(of_kind("PrometheusRule")["spec"], rules);
     let dashboard = of_kind("ConfigMap")["data"]["synod.json"].as_str().unwrap();
-    assert_eq!(dashboard, read("dashboard.json").trim().replace("docs/runbooks", "https://wiki"));
+    assert_eq!(dashboard, read("dashboard.json").trim().replace("docs/operate/runbooks", "https://wiki"));
 }
 
 /// What Artifact Hub shows is what the chart installs.

@@ -1,5 +1,5 @@
 //! Operations and failures on a real Kubernetes while a log is constantly written to (docs:
-//! operator-rules.md). Each test is named after its failure mode, and checks the operations of its writers.
+//! design/operator-rules.md). Each test is named after its failure mode, and checks the operations of its writers.
 
 use serde_json::json;
 use synod_e2e::Test;

@@ -93,7 +93,7 @@ fn node_fault_rollout_skips_the_pod_on_a_cordoned_node() {
     load.finish(&test, &PODS);
 }
 
-/// Prints the times that docs/operator.md gives under "Drains".
+/// Prints the times that docs/reference/operator.md gives under "Drains".
 #[test]
 #[ignore = "suite: e2e, needs: node faults"]
 fn exclusive_budget_closes_after_each_kind_of_partition() {

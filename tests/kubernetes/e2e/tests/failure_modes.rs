@@ -1,5 +1,5 @@
 //! Further failure modes on a real Kubernetes, under load: lost nodes and operators, and temporarily invalid
-//! specs (docs: operator-rules.md, "Failure modes"). Each test is named after its failure mode, and checks
+//! specs (docs: design/operator-rules.md, "Failure modes"). Each test is named after its failure mode, and checks
 //! the operations of its writers.
 
 use std::cell::Cell;

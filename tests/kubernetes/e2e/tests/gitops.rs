@@ -1,4 +1,4 @@
-//! Mistakes in a manifest, and old manifests (docs: guides/gitops.md).
+//! Mistakes in a manifest, and old manifests (docs: operate/gitops.md).
 
 use std::process::Command;
 

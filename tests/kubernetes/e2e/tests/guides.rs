@@ -1,4 +1,4 @@
-//! Runs the commands in README.md and docs/guides that need Kubernetes, as they are
+//! Runs the commands in README.md and the guides that need Kubernetes, as they are
 //! written (blocks `sh cluster`).
 
 #[path = "../../../process/guides/page.rs"]
@@ -12,7 +12,7 @@ use synod_e2e::Test;
 use synod_e2e::s3::S3Server;
 
 const README: &str = "README.md";
-const RELEASE: &str = "docs/guides/release.md";
+const RELEASE: &str = "docs/operate/release.md";
 
 /// The operator is installed once for all tests. The manifests that a page installs are rendered and
 /// validated by the API server, but not kept.

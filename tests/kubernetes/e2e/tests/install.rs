@@ -58,7 +58,7 @@ fn manifest() -> Vec<Value> {
     parse_yaml_documents(include_str!("../../../../manifests/install.yaml"))
 }
 
-/// Excepts the self-review APIs, which everyone may use (docs: operator-rules.md, "Rights").
+/// Excepts the self-review APIs, which everyone may use (docs: design/operator-rules.md, "Rights").
 #[test]
 #[ignore = "suite: kubernetes"]
 fn operator_permissions_match_its_roles() {

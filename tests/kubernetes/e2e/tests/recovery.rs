@@ -1,4 +1,4 @@
-//! Disaster recovery after a permanent loss of quorum (docs: operator-rules.md,
+//! Disaster recovery after a permanent loss of quorum (docs: design/operator-rules.md,
 //! "PaxosRecovery").
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! Remote access: pods in other namespaces use the log through the proxy (docs: remote-access.md, "On Kubernetes").
+//! Remote access: pods in other namespaces use the log through the proxy (docs: reference/remote-access.md, "On Kubernetes").
 
 use std::io::Read;
 use std::process::Stdio;

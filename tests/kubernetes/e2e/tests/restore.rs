@@ -1,5 +1,5 @@
 //! A restore drill: a namespace is backed up and restored into another one, object by object as Velero does it (docs:
-//! guides/backup.md).
+//! operate/backup.md).
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -1,4 +1,4 @@
-//! Standbys: switchover, failover and demotion (docs: guides/backup.md, "Keep a standby, and switch over").
+//! Standbys: switchover, failover and demotion (docs: operate/backup.md, "Keep a standby, and switch over").
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A log whose older entries are only on an S3 server (docs: guides/tiering.md).
+//! A log whose older entries are only on an S3 server (docs: operate/tiering.md).
 
 use serde_json::{Value, json};
 use synod_e2e::Test;

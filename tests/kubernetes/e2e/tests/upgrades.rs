@@ -1,4 +1,4 @@
-//! An installation is upgraded under load, as docs/guides/upgrade.md says. The newer sidecar is this one with the format level
+//! An installation is upgraded under load, as docs/operate/upgrade.md says. The newer sidecar is this one with the format level
 //! that exists only in tests (docs: decisions/0144).
 
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Pairs of faults: one damaged file of a data directory, and a member that is away (docs: reliability.md, "Pairs of
+//! Pairs of faults: one damaged file of a data directory, and a member that is away (docs: reference/reliability.md, "Pairs of
 //! faults").
 //!
 //! `make suite NAME=torture` runs [`SAMPLE_CASES`]. `make suite NAME=fault-pairs` sets `SYNOD_FAULT_PAIRS` to words that the name of
@@ -128,7 +128,7 @@ fn table(cells: &[FaultCase], outcomes: &[Option<Outcome>]) -> String {
 }
 
 fn write_table(table: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reliability.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/reliability.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (before, rest) = page.split_once(TABLE_BEGIN).unwrap();
     let (_, after) = rest.split_once(TABLE_END).unwrap();

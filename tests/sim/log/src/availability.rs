@@ -1,4 +1,4 @@
-//! Progress during lasting conditions (docs: protocol.md, "Slow disks and networks").
+//! Progress during lasting conditions (docs: design/protocol.md, "Slow disks and networks").
 //!
 //! The model is what a user expects: if a majority can sync and exchange messages of every size, however slowly, then each
 //! kind of work takes a bounded number of *steps*. A step is one round trip, one write, and the transfer of one batch. The

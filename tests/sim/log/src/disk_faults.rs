@@ -3,7 +3,7 @@
 //! (`tests/seeds.rs`). The real storage is tested with each fault by a `match` without a catch-all
 //! (`sidecar/member/tests/disk_fault_list.rs`), which does not compile until a new fault has an arm.
 //!
-//! Numbers are those of the catalogue in docs: reliability.md. Each fault says what a member must survive,
+//! Numbers are those of the catalogue in docs: reference/reliability.md. Each fault says what a member must survive,
 //! and within which bound the simulator keeps it: anything beyond the bound is not survivable by design.
 
 use crate::kinds::kinds;

@@ -1,4 +1,4 @@
-//! The kinds of fault that can occur in a run. Numbers are those of the catalogue in docs: reliability.md.
+//! The kinds of fault that can occur in a run. Numbers are those of the catalogue in docs: reference/reliability.md.
 //!
 //! Faults of the disk have a separate list, [`crate::disk_faults`], against which the real storage engine is
 //! also tested.

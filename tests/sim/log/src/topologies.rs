@@ -1,5 +1,5 @@
 //! Partial partitions that still allow a leader, and the time until the cluster has one that serves (docs:
-//! reliability.md, faults 17 to 19; the three scenarios are those of the OmniPaxos paper, figure 1).
+//! reference/reliability.md, faults 17 to 19; the three scenarios are those of the OmniPaxos paper, figure 1).
 //!
 //! ```text
 //!   hub           a   b     the leader a keeps only its link to the hub: it has no quorum, the hub alone has

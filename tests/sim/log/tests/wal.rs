@@ -86,7 +86,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
 
     /// Property: whenever a process is killed, its next start finds every commit that returned, in
-    /// order, whether it went through the WAL or past it (docs: protocol.md, "Acceptor": "on disk
+    /// order, whether it went through the WAL or past it (docs: design/protocol.md, "Acceptor": "on disk
     /// before the answer leaves").
     #[test]
     fn commits_survive_a_kill(commits in vec((vec(writes(), 1..5), any::<bool>()), 1..40)) {

@@ -330,7 +330,7 @@ impl Invariants {
         }
         let without_pod = before.configured.iter().filter(|m| {
             let home = world.members.process_of(**m).map(|(_, p)| ordinal(&p.pod));
-            // Another operator's delayed request may add one after the reads. docs: operator-rules.md, rule 4.
+            // Another operator's delayed request may add one after the reads. docs: design/operator-rules.md, rule 4.
             let is_new_learner =
                 !before.voters.contains(m) && self.added_at.get(m).is_some_and(|at| *at > seen.since);
             home.is_some_and(|home| home >= size) && !is_new_learner
@@ -404,7 +404,7 @@ impl Invariants {
         if !evicts && ready && configured && (present || !force) {
             self.fail("a healthy voter is restarted by eviction only", path.to_owned());
         }
-        // An eviction has no precondition on leadership. docs: operator-rules.md, rule 9.
+        // An eviction has no precondition on leadership. docs: design/operator-rules.md, rule 9.
         let is_elected_after_reads = self.leader.is_some_and(|(_, elected)| elected > seen.since);
         if before.leader == Some(member) && before.voters.len() > 1 && evicts && !is_elected_after_reads {
             self.fail("leadership is transferred before a restart", path.to_owned());

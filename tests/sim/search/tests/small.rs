@@ -13,7 +13,7 @@ fn check(case: Case, crashes: u8, slow_disks: bool) {
     assert!(report.complete, "every state within the bounds is visited");
 }
 
-/// docs: reliability.md, "Layers of testing", 3: 3 members, 2 slots, two competing leaders, one crash.
+/// docs: reference/reliability.md, "Layers of testing", 3: 3 members, 2 slots, two competing leaders, one crash.
 #[test]
 #[ignore = "suite: search"]
 fn leaders_compete_and_one_member_crashes() {
@@ -27,7 +27,7 @@ fn leaders_compete_with_slow_disks() {
     check(Case::Leaders, 0, true);
 }
 
-/// docs: reliability.md, "Layers of testing", 3: one reconfiguration, 2 members become 3, alpha 2; and one crash.
+/// docs: reference/reliability.md, "Layers of testing", 3: one reconfiguration, 2 members become 3, alpha 2; and one crash.
 #[test]
 #[ignore = "suite: search"]
 fn two_members_become_three() {
@@ -108,7 +108,7 @@ fn reductions_hide_nothing_during_a_promotion() {
     assert!(with.states < without.states);
 }
 
-/// docs: protocol.md, "An undecided WAL record": a lost tail, a real handshake, heartbeats, and another leader.
+/// docs: design/protocol.md, "An undecided WAL record": a lost tail, a real handshake, heartbeats, and another leader.
 #[test]
 #[ignore = "suite: search"]
 fn a_follower_loses_the_end_of_its_wal() {

@@ -24,7 +24,7 @@ fn no_leader() -> RequestError {
     rejected(Reason::NoLeader)
 }
 
-/// A log with sessions, by the rules of docs: protocol.md, "Sessions".
+/// A log with sessions, by the rules of docs: design/protocol.md, "Sessions".
 #[derive(Default)]
 struct Log {
     entries: Vec<Bytes>,
@@ -265,7 +265,7 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// docs: protocol.md, "Sessions: exactly once"; reliability.md, faults 39 and 40: the entry of an
+    /// docs: design/protocol.md, "Sessions: exactly once"; reference/reliability.md, faults 39 and 40: the entry of an
     /// acknowledged request is in the log once, at its index, in the order of the requests. That of a rejected request
     /// never is, and no entry is there twice.
     #[test]
@@ -335,7 +335,7 @@ fn a_caller_that_goes_away_leaves_no_trace() {
     assert_eq!(world.log.entries, ["call 1"]);
 }
 
-/// docs: guides/recover.md: a recovery can lose acknowledged entries, and with them the session's last numbers. Later
+/// docs: operate/recover.md: a recovery can lose acknowledged entries, and with them the session's last numbers. Later
 /// requests go into a new session.
 #[test]
 fn a_log_that_lost_its_last_entries_gets_a_new_session() {
@@ -353,7 +353,7 @@ fn a_log_that_lost_its_last_entries_gets_a_new_session() {
     assert_eq!(last.unwrap().first_index, 2);
 }
 
-/// docs: reliability.md, fault 40: a request that may have been appended in an expired session has an unknown
+/// docs: reference/reliability.md, fault 40: a request that may have been appended in an expired session has an unknown
 /// outcome. One that certainly was not goes into the next session, once.
 #[test]
 fn an_expired_session_duplicates_nothing() {

@@ -1,4 +1,4 @@
-//! Admission control: every write of a client passes here before it is proposed (docs: storage.md, "A full disk").
+//! Admission control: every write of a client passes here before it is proposed (docs: design/storage.md, "A full disk").
 
 pub(super) mod reserve;
 

@@ -1,4 +1,4 @@
-//! Which requests may use the disk's reserve, and how much of it (docs: storage.md, "A full disk").
+//! Which requests may use the disk's reserve, and how much of it (docs: design/storage.md, "A full disk").
 
 use std::collections::BTreeMap;
 use synod_log::grants::Owner;

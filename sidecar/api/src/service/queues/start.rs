@@ -1,4 +1,4 @@
-//! Where a declared queue starts, and which jobs it gets there (docs: operator-rules.md, "Queues and schedules").
+//! Where a declared queue starts, and which jobs it gets there (docs: design/operator-rules.md, "Queues and schedules").
 
 use super::count::MAX_COUNT;
 use super::create::Start;

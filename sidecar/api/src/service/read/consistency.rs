@@ -1,4 +1,4 @@
-//! The requested freshness of a response (docs: protocol.md, "Leases and reads").
+//! The requested freshness of a response (docs: design/protocol.md, "Leases and reads").
 
 use crate::position::Position;
 use std::time::Duration;

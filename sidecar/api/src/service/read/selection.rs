@@ -21,7 +21,7 @@ use synod_proto::codec;
 use synod_proto::v1;
 use tokio::time::Instant;
 
-/// What a reader accepts of removals (docs: socket.md, "Reading after retention").
+/// What a reader accepts of removals (docs: reference/api.md, "Reading after retention").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     /// Accepts what rules and deletions removed before it began, but no loss, and no gap of the default retention.

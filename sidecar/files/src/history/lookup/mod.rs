@@ -1,4 +1,4 @@
-//! Two local indexes that spare lookups a pass over the log (docs: storage.md, "The file index" and "The name index").
+//! Two local indexes that spare lookups a pass over the log (docs: design/storage.md, "The file index" and "The name index").
 //!
 //! - [`FileIndex`] says which history files may have a term.
 //! - [`NameIndex`] has the streams and types of the unsealed entries.

@@ -1,4 +1,4 @@
-//! The settings of a backup, and the file that they are reloaded from (docs: backup.md, "Settings").
+//! The settings of a backup, and the file that they are reloaded from (docs: reference/backup.md, "Settings").
 
 use serde::{Deserialize, Deserializer};
 use std::ops::RangeInclusive;

@@ -1,4 +1,4 @@
-//! Reloads the settings, samples the log, and keeps the trim hold in line with both (docs: backup.md, "The trim hold").
+//! Reloads the settings, samples the log, and keeps the trim hold in line with both (docs: reference/backup.md, "The trim hold").
 
 use super::config::{BackupConfig, BackupFile, ConfigSource, ForcedTakeover, WhenBehind};
 use super::state::{Progress, State};

@@ -1,4 +1,4 @@
-//! Tells a volume from its copies (docs: backup.md, "Cloned volumes"). Nothing that is stored on the volume can do that.
+//! Tells a volume from its copies (docs: reference/backup.md, "Cloned volumes"). Nothing that is stored on the volume can do that.
 
 use super::state::Job;
 use sha2::{Digest, Sha256};

@@ -1,4 +1,4 @@
-//! Merging and expiry at the leader, and verification at a follower (docs: backup.md, "Maintenance").
+//! Merging and expiry at the leader, and verification at a follower (docs: reference/backup.md, "Maintenance").
 
 use super::control::PROPOSAL_TIMEOUT;
 use super::fingerprint::own_volume;

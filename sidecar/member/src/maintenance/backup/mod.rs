@@ -1,4 +1,4 @@
-//! Backup and restore of this member's log (docs: backup.md). The archive itself is `synod-archive`.
+//! Backup and restore of this member's log (docs: reference/backup.md). The archive itself is `synod-archive`.
 //!
 //! ```text
 //!  control        reloads the settings, samples the log's position, proposes changes of the trim hold

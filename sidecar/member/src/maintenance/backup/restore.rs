@@ -1,4 +1,4 @@
-//! Restores the log of an uninitialized member in its running process, also as a standby (docs: backup.md, "Restore").
+//! Restores the log of an uninitialized member in its running process, also as a standby (docs: reference/backup.md, "Restore").
 //!
 //! The restored log is a draft until one rename replaces the member's empty log, as in a recovery (docs: decisions/0090).
 //! So a partial log never votes. [`Takeover`] makes the decisions.

@@ -1,4 +1,4 @@
-//! Demotes a log whose backup file names its successor (docs: backup.md, "Takeover").
+//! Demotes a log whose backup file names its successor (docs: reference/backup.md, "Takeover").
 
 use super::config::ForcedTakeover;
 use super::state::State;

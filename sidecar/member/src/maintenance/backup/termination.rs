@@ -1,4 +1,4 @@
-//! Tells an archive that the log has left it (docs: backup.md, "Moving the archive").
+//! Tells an archive that the log has left it (docs: reference/backup.md, "Moving the archive").
 
 use super::locations;
 use super::source::MemberSource;

@@ -1,4 +1,4 @@
-//! Decides when this member uploads (docs: backup.md, "Uploads").
+//! Decides when this member uploads (docs: reference/backup.md, "Uploads").
 
 use super::fingerprint::own_volume;
 use super::ledger_file;

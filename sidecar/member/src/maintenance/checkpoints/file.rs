@@ -321,7 +321,7 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 6);
     }
 
-    /// docs: reliability.md, fault 4, for checkpoints: a flipped bit is detected wherever it is, never served.
+    /// docs: reference/reliability.md, fault 4, for checkpoints: a flipped bit is detected wherever it is, never served.
     #[test]
     fn a_flipped_byte_is_never_served() {
         let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The life cycle of the immutable files that the log lists: history files and checkpoints (docs: storage.md, "Immutable
+//! The life cycle of the immutable files that the log lists: history files and checkpoints (docs: design/storage.md, "Immutable
 //! files"; decisions/0285). [`synod_files::store`] creates them on the disk.
 //!
 //! Each module implements one step for both kinds. A kind supplies its format and its policy through the module's trait.

@@ -1,4 +1,4 @@
-//! Keeps a recovery from bringing back erased streams (docs: erasure.md, "Recoveries").
+//! Keeps a recovery from bringing back erased streams (docs: reference/erasure.md, "Recoveries").
 
 use crate::maintenance::backup::remembered_locations;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Disaster recovery from a permanently lost quorum, in place on a surviving member (docs: protocol.md, "Disaster
+//! Disaster recovery from a permanently lost quorum, in place on a surviving member (docs: design/protocol.md, "Disaster
 //! recovery"; decisions/0090).
 //!
 //! ```text

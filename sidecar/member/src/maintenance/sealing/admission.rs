@@ -1,4 +1,4 @@
-//! What history asks of the admission of appends (docs: storage.md, "Space for seals and rewrites").
+//! What history asks of the admission of appends (docs: design/storage.md, "Space for seals and rewrites").
 
 use crate::replica::driver::Handle;
 use std::time::Duration;

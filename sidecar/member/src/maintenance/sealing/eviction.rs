@@ -1,4 +1,4 @@
-//! Drops the data of files that are in object storage (docs: storage.md, "Eviction"). It runs beside the worker, so that neither a
+//! Drops the data of files that are in object storage (docs: design/storage.md, "Eviction"). It runs beside the worker, so that neither a
 //! hanging store delays a seal, nor a long rewrite an eviction.
 
 use super::peer::{evictable_at_leader, read_evictable};

@@ -1,4 +1,4 @@
-//! Maintains the file index and the name index (docs: storage.md, "The file index"). No append and no read waits for this.
+//! Maintains the file index and the name index (docs: design/storage.md, "The file index"). No append and no read waits for this.
 
 use crate::replica::driver::Handle;
 use crate::replica::files::store::HistoryStore;

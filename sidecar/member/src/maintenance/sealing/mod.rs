@@ -1,4 +1,4 @@
-//! Keeps this member's history files in line with the manifest (docs: storage.md, "History files").
+//! Keeps this member's history files in line with the manifest (docs: design/storage.md, "History files").
 //!
 //! ```text
 //!   worker      removes garbage, clears the volume for a purge, runs the log's task, reports

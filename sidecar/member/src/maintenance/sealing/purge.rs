@@ -1,4 +1,4 @@
-//! The last stage of a purge: removes deleted bytes from this volume (docs: storage.md, "Purging a volume").
+//! The last stage of a purge: removes deleted bytes from this volume (docs: design/storage.md, "Purging a volume").
 
 use super::lookup::LookupWorker;
 use crate::replica::driver::Handle;

@@ -1,7 +1,7 @@
 //! The threads that use the disk: one writes, one reads views.
 //!
 //! While one transaction syncs, everything that arrives is queued and goes into the next one (docs:
-//! architecture.md, "The member"). Views have their own thread, so that they never wait behind a sync.
+//! design/architecture.md, "The member"). Views have their own thread, so that they never wait behind a sync.
 
 use crate::replica::telemetry::Metrics;
 use crate::storage::{IndexExtent, LogReader, LogStorage, StorageError, View};

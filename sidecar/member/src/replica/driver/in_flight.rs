@@ -7,7 +7,7 @@ use synod_log::grants::GrantName;
 use synod_log::value::{Append, Operation};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// Largest total payload of pending appends at one member, in bytes (docs: reliability.md, "Bounds").
+/// Largest total payload of pending appends at one member, in bytes (docs: reference/reliability.md, "Bounds").
 pub const APPENDS_IN_FLIGHT_BYTES: usize = 64 << 20;
 /// The same for one grant: half of what all remote clients may use.
 const GRANT_BYTES: usize = APPENDS_IN_FLIGHT_BYTES / 4;

@@ -84,7 +84,7 @@ pub enum Fatal {
     /// A value was chosen that this version cannot read.
     #[error(
         "slot {slot} holds an entry that this version does not know: use the version that wrote it, or a newer one; \
-         where no version reads it, `synod admin recover` omits it from a new log (docs/guides/recover.md)"
+         where no version reads it, `synod admin recover` omits it from a new log (docs/operate/recover.md)"
     )]
     Undecodable {
         /// The slot of the value.

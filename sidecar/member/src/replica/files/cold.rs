@@ -1,4 +1,4 @@
-//! Cold reads: the bytes of evicted files, from object storage through a cache (docs: storage.md, "Cold reads").
+//! Cold reads: the bytes of evicted files, from object storage through a cache (docs: design/storage.md, "Cold reads").
 //!
 //! A request belongs to the cache, not to a reader. So readers share it, and one that gives up finds the bytes when it retries.
 

@@ -1,4 +1,4 @@
-//! Keeps the tag index in step with the log (docs: storage.md, "The tag index").
+//! Keeps the tag index in step with the log (docs: design/storage.md, "The tag index").
 //!
 //! ```text
 //!  applied entries --> feeder --> memtables --> compactor --> runs in DATA/index

@@ -242,7 +242,7 @@ impl ReadView {
         first: Index,
         found: Result<Vec<LogEntry>, StorageError>,
     ) -> Result<Vec<LogEntry>, ReadError> {
-        // Checked after the read, so that a concurrent trim is not reported as damage (docs: reliability.md, fault 41).
+        // Checked after the read, so that a concurrent trim is not reported as damage (docs: reference/reliability.md, fault 41).
         self.check_slots(first)?;
         let entries = found?;
         if entries.is_empty() {

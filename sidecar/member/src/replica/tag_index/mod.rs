@@ -1,4 +1,4 @@
-//! Reading the tag index: which applied entries have a type, a tag or an idempotency key (docs: storage.md, "The tag
+//! Reading the tag index: which applied entries have a type, a tag or an idempotency key (docs: design/storage.md, "The tag
 //! index"). The data structure is [`synod_files::index`]; the module `indexer` keeps it in step with the log.
 
 mod state;

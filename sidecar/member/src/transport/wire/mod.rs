@@ -118,7 +118,7 @@ mod tests {
         }
     }
 
-    /// docs: reliability.md, fault 53: what a peer leaves out or garbles is rejected before the core.
+    /// docs: reference/reliability.md, fault 53: what a peer leaves out or garbles is rejected before the core.
     #[test]
     fn malformed_messages_are_rejected() {
         let nack = peer::Nack { ballot: None, promised: Some(v1::Ballot::default()) };

@@ -1,5 +1,5 @@
 //! Leases: members that granted one promise to no other candidate for a while, so the leader may answer reads
-//! locally (docs: protocol.md, "Leases and reads"; Chandra, Griesemer, Redstone: *Paxos Made Live*, section
+//! locally (docs: design/protocol.md, "Leases and reads"; Chandra, Griesemer, Redstone: *Paxos Made Live*, section
 //! 5.2).
 
 use crate::node::Node;

@@ -1,4 +1,4 @@
-//! Promises and votes (docs: protocol.md, "Acceptor").
+//! Promises and votes (docs: design/protocol.md, "Acceptor").
 
 pub(crate) mod decode_cache;
 pub(crate) mod lease;

@@ -1,4 +1,4 @@
-//! The slot records above the chosen prefix: this member's votes, and values that it has learnt (docs: protocol.md,
+//! The slot records above the chosen prefix: this member's votes, and values that it has learnt (docs: design/protocol.md,
 //! "Acceptor").
 
 use crate::bounds::Bounds;

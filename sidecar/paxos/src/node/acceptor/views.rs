@@ -1,4 +1,4 @@
-//! Views of this member's disk, from which it sends promises and chosen values (docs: protocol.md, "Acceptor").
+//! Views of this member's disk, from which it sends promises and chosen values (docs: design/protocol.md, "Acceptor").
 
 use crate::io::Output;
 use crate::messages::{LearnRequest, Promise, PromiseMore, ViewId};

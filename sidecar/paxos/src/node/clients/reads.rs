@@ -1,4 +1,4 @@
-//! Linearizable reads: all waiting reads share one heartbeat round (ReadIndex; docs: protocol.md, "Leases and
+//! Linearizable reads: all waiting reads share one heartbeat round (ReadIndex; docs: design/protocol.md, "Leases and
 //! reads").
 //!
 //! A read never joins a round that began before it arrived. At the leader it waits for a heartbeat with a

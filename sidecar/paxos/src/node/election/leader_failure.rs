@@ -1,5 +1,5 @@
 //! Evidence that the leader's process is gone: a reason to pre-vote at once instead of after an election
-//! timeout (docs: protocol.md, "Evidence of a dead leader").
+//! timeout (docs: design/protocol.md, "Evidence of a dead leader").
 //!
 //! It only moves a pre-vote forward. Leases, promises and the election timer work as without it.
 

@@ -1,4 +1,4 @@
-//! Elections: leader contact, pre-vote, prepare, stepping down (docs: protocol.md, "Leader" rules 1, 2 and
+//! Elections: leader contact, pre-vote, prepare, stepping down (docs: design/protocol.md, "Leader" rules 1, 2 and
 //! 7, "Election under partial connectivity").
 
 pub(crate) mod leader_failure;

@@ -1,4 +1,4 @@
-//! The member's identity, the cluster that its disk belongs to, and whether it may vote (docs: protocol.md,
+//! The member's identity, the cluster that its disk belongs to, and whether it may vote (docs: design/protocol.md,
 //! "Configurations", genesis; "Identity and amnesia").
 
 pub(crate) mod forks;

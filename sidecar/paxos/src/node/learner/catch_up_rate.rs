@@ -1,5 +1,5 @@
 //! Serving members that catch up: at a limited rate while appends continue, otherwise as fast as possible (docs:
-//! protocol.md, "Snapshots, checkpoints, trim": rate-limited, off the leader where possible, each retry is
+//! design/protocol.md, "Snapshots, checkpoints, trim": rate-limited, off the leader where possible, each retry is
 //! faster).
 
 use super::window::{CatchUpRequest, Transfer};

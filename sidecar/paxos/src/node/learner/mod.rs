@@ -1,4 +1,4 @@
-//! Learning which slots are chosen, and applying them (docs: protocol.md, "Leader" rule 6).
+//! Learning which slots are chosen, and applying them (docs: design/protocol.md, "Leader" rule 6).
 
 pub(crate) mod catch_up;
 pub(crate) mod catch_up_rate;

@@ -1,4 +1,4 @@
-//! Slot records of applied slots that this disk has lost, fetched from other members (docs: protocol.md, "Integrity";
+//! Slot records of applied slots that this disk has lost, fetched from other members (docs: design/protocol.md, "Integrity";
 //! decisions/0017).
 
 use super::catch_up::CatchUp;

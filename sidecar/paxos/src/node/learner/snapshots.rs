@@ -1,5 +1,5 @@
 //! Snapshots: taken at snapshot points, fetched by a member that is behind the trim, installed in one step (docs:
-//! protocol.md, "Snapshots, checkpoints, trim").
+//! design/protocol.md, "Snapshots, checkpoints, trim").
 //!
 //! All members take snapshots at the same slots, so a snapshot has the same bytes everywhere and an
 //! interrupted fetch may continue from another member. A member serves the snapshot that its log begins with,
@@ -25,7 +25,7 @@ const CACHE_IDLE_HEARTBEATS: u32 = 20;
 const REPAIR_ROUNDS: usize = 3;
 
 /// The snapshots of this disk, and the one that is being fetched. However many there are, at most one is kept
-/// in memory, while it is served (docs: reliability.md, "Bounds").
+/// in memory, while it is served (docs: reference/reliability.md, "Bounds").
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Snapshots {
     /// Snapshots that are on disk or being written, with their digests if known.

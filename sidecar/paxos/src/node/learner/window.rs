@@ -1,4 +1,4 @@
-//! The window of a transfer of slot records or of a snapshot (docs: protocol.md, "Slow disks and networks").
+//! The window of a transfer of slot records or of a snapshot (docs: design/protocol.md, "Slow disks and networks").
 //!
 //! The sender streams parts, and the receiver acknowledges each by a request for what follows it. The receiver allows as many
 //! bytes in flight as it has received in the last two round trips and three heartbeat intervals. So the window grows until it

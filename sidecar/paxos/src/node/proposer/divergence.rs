@@ -1,5 +1,5 @@
-//! Comparing chains: members that applied the same log to different states must stop (docs: protocol.md,
-//! "Integrity"; reliability.md, fault 57).
+//! Comparing chains: members that applied the same log to different states must stop (docs: design/protocol.md,
+//! "Integrity"; reference/reliability.md, fault 57).
 
 use super::Proposer;
 use crate::io::Notice;

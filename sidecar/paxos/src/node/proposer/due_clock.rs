@@ -1,4 +1,4 @@
-//! The leader derives the due clock from the voters' clocks (docs: protocol.md, "Delayed jobs").
+//! The leader derives the due clock from the voters' clocks (docs: design/protocol.md, "Delayed jobs").
 
 use crate::log::due::ClockReading;
 use crate::log::{ClockOperation, Command, Operation, Value, due};

@@ -1,4 +1,4 @@
-//! A leader's heartbeats, and what it learns from the responses (docs: protocol.md, "Election under partial
+//! A leader's heartbeats, and what it learns from the responses (docs: design/protocol.md, "Election under partial
 //! connectivity", "Leases and reads").
 
 use super::stall::WRITE_TIME_FACTOR;
@@ -77,7 +77,7 @@ impl PeerProgress {
         Some(now.since(self.round?.began).max(self.last_round))
     }
 
-    /// Updates the catch-up rounds, see docs: protocol.md, "Configurations", learners. A round succeeds if
+    /// Updates the catch-up rounds, see docs: design/protocol.md, "Configurations", learners. A round succeeds if
     /// the peer reaches, in less than `limit`, the prefix that was chosen when the round began.
     fn note_durable(&mut self, now: Instant, durable: Slot, chosen: Slot, limit: Duration) {
         self.durable_through = self.durable_through.max(durable);

@@ -1,5 +1,5 @@
 //! Candidate and leader: collect promises, recover, propose LeaderStart, then one round trip per batch (docs:
-//! protocol.md, "Leader" rules 2 to 6).
+//! design/protocol.md, "Leader" rules 2 to 6).
 
 pub(crate) mod batches;
 pub(crate) mod divergence;

@@ -1,4 +1,4 @@
-//! Phase 1: collecting promises, and repeating requests that were not answered (docs: protocol.md, "Leader"
+//! Phase 1: collecting promises, and repeating requests that were not answered (docs: design/protocol.md, "Leader"
 //! rules 2 and 3).
 
 use super::{Phase, Proposer};

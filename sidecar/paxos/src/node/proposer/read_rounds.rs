@@ -1,5 +1,5 @@
 //! The leader's side of linearizable reads: a heartbeat round confirms the read points of all reads that arrived before
-//! it began (ReadIndex; docs: protocol.md, "Leases and reads").
+//! it began (ReadIndex; docs: design/protocol.md, "Leases and reads").
 
 use super::Proposer;
 use crate::log::Configuration;

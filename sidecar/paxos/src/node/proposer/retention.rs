@@ -1,4 +1,4 @@
-//! Retention: what the leader may trim, and when it proposes snapshot points and trims (docs: protocol.md, "Snapshots,
+//! Retention: what the leader may trim, and when it proposes snapshot points and trims (docs: design/protocol.md, "Snapshots,
 //! checkpoints, trim").
 
 use super::Proposer;

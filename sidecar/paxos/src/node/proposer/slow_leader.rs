@@ -1,4 +1,4 @@
-//! A leader whose disk or links delay its appends transfers leadership to a faster member (docs: protocol.md,
+//! A leader whose disk or links delay its appends transfers leadership to a faster member (docs: design/protocol.md,
 //! "Leadership transfer").
 
 use crate::io::Notice;

@@ -1,4 +1,4 @@
-//! A leader is healthy if its work makes progress, and not merely if its heartbeats are answered (docs: protocol.md, "Slow
+//! A leader is healthy if its work makes progress, and not merely if its heartbeats are answered (docs: design/protocol.md, "Slow
 //! disks and networks").
 //!
 //! Both checks compare with the other voters. If all are equally slow, another leader would help nobody.

@@ -1,4 +1,4 @@
-//! Commit notifications (docs: protocol.md, "Leader", 6).
+//! Commit notifications (docs: design/protocol.md, "Leader", 6).
 //!
 //! Accepts and heartbeats carry the leader's watermark. When no Accept follows a slot, a follower whose clients wait for it
 //! gets a message of its own. Other followers get none, so that they cost an append nothing.

@@ -117,7 +117,7 @@ impl Disk {
         self.chosen_durable
     }
 
-    /// Whether no write is in progress; batches are formed only then (docs: performance.md, "Techniques", 1).
+    /// Whether no write is in progress; batches are formed only then (docs: design/performance.md, "Techniques", 1).
     pub(crate) fn is_idle(&self) -> bool {
         self.completed_sequence + 1 == self.next_sequence
     }

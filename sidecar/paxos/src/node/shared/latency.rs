@@ -1,4 +1,4 @@
-//! Measured round trips, and the timeouts that follow them (docs: protocol.md, "Slow disks and networks").
+//! Measured round trips, and the timeouts that follow them (docs: design/protocol.md, "Slow disks and networks").
 //!
 //! No rule of safety reads these values. A wrong one makes a member wait too long, or repeat a request too early.
 

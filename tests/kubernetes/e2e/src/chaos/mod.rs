@@ -1,4 +1,4 @@
-//! `make suite NAME=chaos`: random faults and changes, under load, on the local Kubernetes (docs: operator.md, "How it is
+//! `make suite NAME=chaos`: random faults and changes, under load, on the local Kubernetes (docs: reference/operator.md, "How it is
 //! tested").
 //!
 //! Each round creates a log with two writers, a remote subscriber and a remote worker. It

@@ -2,8 +2,8 @@
 //!
 //! | duel | what it shows |
 //! |---|---|
-//! | a leader is cut off while others take over, and learns first what was chosen, then who leads | docs: protocol.md, "Leader", 6: it steps down when it learns another value |
-//! | a leader that is cut off and the next one get a change from one base, and both are chosen | docs: protocol.md, "Configurations", validity |
+//! | a leader is cut off while others take over, and learns first what was chosen, then who leads | docs: design/protocol.md, "Leader", 6: it steps down when it learns another value |
+//! | a leader that is cut off and the next one get a change from one base, and both are chosen | docs: design/protocol.md, "Configurations", validity |
 
 use super::network::Link;
 use super::{Event, FaultScheduler};

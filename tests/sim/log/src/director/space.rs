@@ -1,4 +1,4 @@
-//! Full disks and forgotten consumers, and the liveness properties that go with them (docs: reliability.md, fault 11).
+//! Full disks and forgotten consumers, and the liveness properties that go with them (docs: reference/reliability.md, fault 11).
 //!
 //! The properties are checked when all other faults have ended, on the disks as the faults have left them:
 //!

@@ -1,4 +1,4 @@
-//! What a lost WAL tail may take from a disk, and when its member may claim a complete disk again (docs: protocol.md, "An
+//! What a lost WAL tail may take from a disk, and when its member may claim a complete disk again (docs: design/protocol.md, "An
 //! undecided WAL record").
 //!
 //! Losing an entry takes several further faults in the right order. These checks fail at the first wrong step instead.
@@ -32,7 +32,7 @@ impl LostTails {
         }
     }
 
-    /// Whether a quorum would have lost one and the same vote if `member` lost these (docs: reliability.md, "Limits", 4).
+    /// Whether a quorum would have lost one and the same vote if `member` lost these (docs: reference/reliability.md, "Limits", 4).
     pub fn exceeds_limit(&self, member: MemberId, votes: &[Vote]) -> bool {
         let Some(configurations) = &self.configurations else { return false };
         votes.iter().any(|vote| {

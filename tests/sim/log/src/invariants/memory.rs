@@ -1,5 +1,5 @@
 //! Property: the number of bytes that wait for a member's disk is bounded, however slow the disk is (docs:
-//! reliability.md, "Bounds").
+//! reference/reliability.md, "Bounds").
 
 use crate::violation::{Violation, violation};
 use synod_paxos::bounds::Bounds;

@@ -1,4 +1,4 @@
-//! A volume that was rolled back becomes active only if its peers had no way to prevent that (docs: reliability.md,
+//! A volume that was rolled back becomes active only if its peers had no way to prevent that (docs: reference/reliability.md,
 //! "Limits", 1).
 //!
 //! Every such volume is started. Its *witnesses* are the members that must remember a later write. Whether they had a way is

@@ -1,4 +1,4 @@
-//! An installed snapshot does not change votes above its slot (docs: protocol.md, "Snapshots", install).
+//! An installed snapshot does not change votes above its slot (docs: design/protocol.md, "Snapshots", install).
 
 use crate::disk::SimDisk;
 use crate::violation::{Violation, violation};

@@ -1,4 +1,4 @@
-//! No slot is trimmed and no file replaced before the archive has it (docs: backup.md, "The trim hold").
+//! No slot is trimmed and no file replaced before the archive has it (docs: reference/backup.md, "The trim hold").
 
 use super::transition::Transition;
 use crate::coverage::{Case, Coverage};

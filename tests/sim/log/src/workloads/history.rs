@@ -81,7 +81,7 @@ fn purge(_: &mut Client<'_>) -> Option<Request> {
     Some(Operation::from(HistoryOperation::Purge).into())
 }
 
-/// Gives up the oldest file. The loss of a later one would undo the deletions in it (docs: history.md, "Deletion").
+/// Gives up the oldest file. The loss of a later one would undo the deletions in it (docs: design/retention.md, "Deletion").
 fn abandon_file(client: &mut Client<'_>) -> Option<Request> {
     let oldest = client.state.history().manifest.files.first().filter(|_| client.mix.abandons_files)?;
     Some(Operation::from(HistoryOperation::Abandon(oldest.range())).into())

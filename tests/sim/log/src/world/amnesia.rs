@@ -1,4 +1,4 @@
-//! Disks that forget acknowledged writes: lost WAL tails and rollbacks. Only the limits of docs: reliability.md exclude one.
+//! Disks that forget acknowledged writes: lost WAL tails and rollbacks. Only the limits of docs: reference/reliability.md exclude one.
 
 use super::World;
 use crate::coverage::Rule;

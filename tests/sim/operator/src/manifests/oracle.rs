@@ -53,7 +53,7 @@ fn parse_limit(limit: &Value) -> u64 {
 }
 
 /// For how many seconds, and behind how many entries of the log, a stream of the category keeps an entry of this type. The
-/// stream's head has the depth 1 (docs: history.md, "Expiry").
+/// stream's head has the depth 1 (docs: design/retention.md, "Expiry").
 fn limits_in_stream(retention: &Value, kind: &str, depth: u64, is_idle: bool) -> [u64; 2] {
     let rules = items(&retention["rules"]);
     let for_type = rules.iter().find(|rule| rule["types"][0] == kind);

@@ -1,4 +1,4 @@
-//! Backup and restore. docs: operator-rules.md, "Backup and restore".
+//! Backup and restore. docs: design/operator-rules.md, "Backup and restore".
 
 use serde_json::{Value, json};
 use synod_operator::crd::Verification;

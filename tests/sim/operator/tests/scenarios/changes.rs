@@ -1,4 +1,4 @@
-//! Changes that wait for a grace period or a confirmation. docs: operator-rules.md, "Changes that wait".
+//! Changes that wait for a grace period or a confirmation. docs: design/operator-rules.md, "Changes that wait".
 
 use std::collections::BTreeSet;
 

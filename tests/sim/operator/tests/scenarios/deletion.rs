@@ -1,4 +1,4 @@
-//! Retention of PVCs. docs: operator-rules.md, rule 14.
+//! Retention of PVCs. docs: design/operator-rules.md, rule 14.
 
 use serde_json::{Value, json};
 use synod_opsim::api::{CLUSTER, CONFIG_MAP, PVCS, SET};

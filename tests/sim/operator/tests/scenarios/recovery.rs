@@ -1,4 +1,4 @@
-//! Disaster recovery. docs: operator-rules.md, rule 13.
+//! Disaster recovery. docs: design/operator-rules.md, rule 13.
 
 use serde_json::{Value, json};
 use synod_opsim::run::Scenario;

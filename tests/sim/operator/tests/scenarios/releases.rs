@@ -1,4 +1,4 @@
-//! Queues and schedules that change while producers append. docs: operator-rules.md, "Queues and schedules".
+//! Queues and schedules that change while producers append. docs: design/operator-rules.md, "Queues and schedules".
 
 use std::collections::BTreeSet;
 

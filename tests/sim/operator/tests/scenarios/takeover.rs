@@ -1,4 +1,4 @@
-//! Standbys, demotion, and one manifest through several disasters. docs: operator-rules.md, "Backup and restore".
+//! Standbys, demotion, and one manifest through several disasters. docs: design/operator-rules.md, "Backup and restore".
 
 use serde_json::{Value, json};
 use synod_operator::crd::{Demotion, DemotionPhase};

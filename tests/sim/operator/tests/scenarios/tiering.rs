@@ -1,4 +1,4 @@
-//! Tiering. An invariant checks that members keep the archive of evicted entries. docs: operator-rules.md, "Tiering".
+//! Tiering. An invariant checks that members keep the archive of evicted entries. docs: design/operator-rules.md, "Tiering".
 
 use serde_json::{Value, json};
 use synod_opsim::api::{CLUSTER, CONFIG_MAP, SET};

@@ -1,4 +1,4 @@
-//! Zones, which the operator reads from the nodes here. docs: operator-rules.md, "Zones".
+//! Zones, which the operator reads from the nodes here. docs: design/operator-rules.md, "Zones".
 
 use serde_json::json;
 use synod_opsim::api::NODES;

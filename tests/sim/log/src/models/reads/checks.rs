@@ -81,7 +81,7 @@ pub(super) fn check_kept(model: &RemovalModel, tag: &str, kept: &[(Index, bool)]
 }
 
 /// Whether the reader of this item, whose copy was current at `seen`, may be told that it is out of date. These are the situations
-/// in docs: history.md, "Readers that are behind".
+/// in docs: design/retention.md, "Readers that are behind".
 pub(super) fn may_be_alarmed(log: &LogView<'_>, model: &RemovalModel, item: &QueryItem, seen: Index) -> bool {
     let all = model.after(Index(0));
     let is_own = |record: &&Record| record.matched(item);
