@@ -188,7 +188,7 @@ def parameter_row(parameter: Schema) -> list[str]:
 
 def http(document: Schema) -> Iterator[str]:
     """Yields a section for each operation and each schema of an OpenAPI document."""
-    yield "Every member serves this as `/openapi.json`. The [API overview](../docs/reference/api.md#with-curl) has examples."
+    yield "Every member serves this as `/openapi.json`. The [API reference](../docs/reference/api.md#with-curl) has examples."
     yield "## Requests"
     for path, operations in document["paths"].items():
         for method, operation in operations.items():

@@ -1,5 +1,5 @@
 //! Mutants: bugs that are activated one at a time, to show that the tests find each. `tests/sim/operator/mutants.txt` names the
-//! seed or test. Compiled only with the feature `mutants`, which no released program has. docs: decisions/0094.
+//! seed or test. Compiled only with the feature `mutants`, which no released program has. docs: design/testing.md, "Mutants".
 
 use std::cell::Cell;
 

@@ -1,5 +1,5 @@
 //! A quorum is lost permanently, and a survivor continues with what all survivors have, in its own process (docs:
-//! decisions/0090).
+//! design/recovery.md, "Recovery in place").
 
 use crate::common::{Cluster, Member, until};
 use bytes::Bytes;

@@ -24,7 +24,7 @@ async fn next<S: Stream + Unpin>(stream: &mut S) -> S::Item {
     tokio::time::timeout(TIMEOUT, stream.next()).await.expect("something comes").expect("it goes on")
 }
 
-/// docs: decisions/0047: exactly once with a key that the SDK creates, across killed leaders
+/// docs: design/appends.md, "Sequence numbers": exactly once with a key that the SDK creates, across killed leaders
 /// and a killed member.
 #[tokio::test(flavor = "multi_thread")]
 async fn minted_keys_append_exactly_once() {

@@ -6,11 +6,10 @@ use std::path::{Path, PathBuf};
 
 const EXTENSIONS: [&str; 8] = ["md", "rs", "yaml", "txt", "proto", "py", "go", "js"];
 /// Build products, the files that quote the programs of older versions, and one that quotes the label of a key.
-const SKIPPED: [&str; 8] = [
+const SKIPPED: [&str; 7] = [
     "target",
     "node_modules",
     "CHANGELOG.md",
-    "docs/decisions",
     "docs/guides/migrate.md",
     "sidecar/storage/src/lib.rs",
     "tests/storage_model.rs",

@@ -1,5 +1,5 @@
 //! The web UI: a page that is embedded in the program, and a gateway from it to the HTTP API of the members
-//! (docs: decisions/0140).
+//! (docs: design/tools.md, "The web UI").
 //!
 //! | request | response |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | `GET /api/cluster` | the newest status and metrics of each member |
 //! | `GET /api/members/NAME/v1/...` | that member's response, for the paths that the page reads |
 //! | `POST /api/members/NAME/faults/FAULT` | injects a fault; the route exists only for a dev cluster |
-//! | `POST /api/members/NAME/v1/...` | retries, cancels or pauses, for a dev cluster or an actor; appends, for a dev cluster (docs: decisions/0232) |
+//! | `POST /api/members/NAME/v1/...` | retries, cancels or pauses, for a dev cluster or an actor; appends, for a dev cluster (docs: design/tools.md, "The web UI") |
 #![forbid(unsafe_code)]
 
 mod access;

@@ -204,7 +204,7 @@ fn mark_safe_to_evict(mut annotations: Map<String, Value>) -> Map<String, Value>
 
 /// Prefers separate hosts and zones. A required rule would leave a pod whose volume is pinned to a node
 /// pending forever. Spread constraints have no effect on nodes that lack one of their keys, which is the
-/// case wherever there are no zones (docs: decisions/0034).
+/// case wherever there are no zones (docs: design/operator.md, "Placement").
 fn anti_affinity(desired: &Desired) -> Value {
     let by = |weight: u32, key: &str| {
         let term = json!({ "topologyKey": key, "labelSelector": { "matchLabels": selector(&desired.name) } });
@@ -383,7 +383,7 @@ fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
         json!({ "name": "SYNOD_SOCKET", "value": SOCKET_PATH }),
         json!({ "name": "SYNOD_SOCKET_MODE", "value": mode }),
         json!({ "name": "SYNOD_LOG_FORMAT", "value": "json" }),
-        // With more arenas, glibc keeps twice the memory that the member uses (docs: decisions/0092).
+        // With more arenas, glibc keeps twice the memory that the member uses (docs: design/overload.md, "Container memory").
         json!({ "name": "MALLOC_ARENA_MAX", "value": "1" }),
         // Larger caches for each thread keep the threads from contending for that arena.
         json!({ "name": "GLIBC_TUNABLES", "value": "glibc.malloc.tcache_count=64" }),

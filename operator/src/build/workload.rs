@@ -80,7 +80,8 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
     Object::with_content_hash(Kind::StatefulSet, name, value)
 }
 
-/// The update strategy with the fallback on or off. Under both, only the operator restarts pods. docs: decisions/0255.
+/// The update strategy with the fallback on or off. Under both, only the operator restarts pods.
+/// docs: design/operator.md, "Rollouts".
 pub(crate) fn update_strategy(has_fallback: bool) -> Value {
     match has_fallback {
         true => json!({ "type": "RollingUpdate", "rollingUpdate": { "partition": FALLBACK_PARTITION } }),

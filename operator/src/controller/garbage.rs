@@ -1,5 +1,6 @@
 //! Deletes the connection ConfigMaps of logs that no longer exist. Kubernetes cannot, because an owner must be in the same
-//! namespace, and a finalizer would make the deletion of a PaxosCluster wait for the operator. docs: decisions/0129.
+//! namespace, and a finalizer would make the deletion of a PaxosCluster wait for the operator. docs: design/access.md,
+//! "The proxy".
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Generates the parts of the kustomize component in `manifests/kustomize` that follow from the CRD.
 //!
 //! kustomize knows where a StatefulSet refers to other objects, and how a patch merges its lists. For a custom resource it
-//! must be told both (docs: decisions/0271).
+//! must be told both (docs: design/tools.md, "Kustomize").
 
 use serde_json::{Map, Value, json};
 

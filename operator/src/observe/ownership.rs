@@ -1,4 +1,4 @@
-//! Which objects belong to a PaxosCluster, and which ones it may adopt. docs: decisions/0120.
+//! Which objects belong to a PaxosCluster, and which ones it may adopt. docs: design/operator.md, "Adoption".
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -36,7 +36,8 @@ fn origin_namespace(meta: &ObjectMeta) -> Option<&String> {
     meta.annotations.as_ref()?.get(ANNOTATION_NAMESPACE)
 }
 
-/// Fails if an object was built for another namespace than the cluster's. docs: decisions/0110.
+/// Fails if an object was built for another namespace than the cluster's. docs: design/identity.md, "Copies in another
+/// namespace".
 pub(crate) fn check_origin(meta: &ObjectMeta, name: &ClusterName) -> Result<(), Error> {
     match origin_namespace(meta) {
         Some(origin) if *origin != name.namespace => Err(Error::RestoredCopy {

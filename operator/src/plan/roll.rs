@@ -14,7 +14,7 @@ use super::{BlockerKind, Decision, Operation, Step, View, scale_up};
 /// The next pod to restart.
 pub(super) fn decide(view: &View<'_>) -> Decision {
     // The operator cannot write the template now, and someone else may have changed the
-    // current one. docs: decisions/0045.
+    // current one. docs: design/operator.md, "Rollouts".
     let is_frozen = view.observed.awaits_rollout_slot
         || view.observed.template_rejected
         || view.desired.is_invalid(Part::Template);

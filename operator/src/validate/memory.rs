@@ -1,4 +1,4 @@
-//! The members' memory budget, which follows from `spec.resources` (docs: decisions/0239).
+//! The members' memory budget, which follows from `spec.resources` (docs: design/overload.md, "Container memory").
 
 use serde_json::Value;
 

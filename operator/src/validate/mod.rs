@@ -87,7 +87,7 @@ pub struct Desired {
     /// Whether the StatefulSet is an orphan from this namespace. If so, orphans that record no namespace are adopted too.
     pub has_orphaned_set: bool,
     /// Whether the PaxosCluster and its objects were read by an earlier reconcile. A broken watch would not have reported
-    /// a change since then, so a write that is due needs fresh reads first. docs: decisions/0038.
+    /// a change since then, so a write that is due needs fresh reads first. docs: design/operator.md, "Idle clusters".
     pub is_cached: bool,
     /// Invalid parts of the spec. They are reported and keep their current state,
     /// while everything else continues.

@@ -7,7 +7,7 @@ import (
 )
 
 // A message costs far more than a small append, so the appends that wait are sent as a group. Each keeps its own sequence
-// number or key, and has its own outcome (docs: decisions/0236).
+// number or key, and has its own outcome (docs: design/appends.md, "Groups of appends").
 
 const (
 	groupAppends, groupBytes = 256, 256 << 10

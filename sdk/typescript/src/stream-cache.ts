@@ -1,6 +1,6 @@
 /**
  * What `decide` remembers: the entries of streams, and not their states. So all aggregates can share them, and the application
- * never holds anything that a later decision depends on (docs: decisions/0237).
+ * never holds anything that a later decision depends on (docs: design/sdks.md, "Deciding on a stream").
  */
 import type { Entry } from "./entry.js";
 

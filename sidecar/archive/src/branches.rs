@@ -1,4 +1,4 @@
-//! Splits the objects of an archive into branches (docs: decisions/0149).
+//! Splits the objects of an archive into branches (docs: design/backup.md, "Forks and clones").
 //!
 //! A name has the log digests before and after its object, so names link objects as commits link to their parents. Only
 //! an object that ends inside another one takes a download to place.

@@ -1,4 +1,5 @@
-//! The erasure ledger: a record of each erasure that names no stream, and never expires (docs: decisions/0215).
+//! The erasure ledger: a record of each erasure that names no stream, and never expires (docs: design/backup.md, "The
+//! erasure ledger").
 
 use crate::catalog::{Catalog, ObjectInfo};
 use crate::error::{Error, Result};

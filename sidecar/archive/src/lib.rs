@@ -6,8 +6,8 @@
 //! ```
 //! The archive holds chosen slots, not entries, so a replay through the core's state machine brings back everything
 //! that the log replicates. There is no manifest, lock or conditional put: an object's name says what it contains, and
-//! which branch it belongs to (docs: decisions/0131). `branches` tells the branches of one cluster id apart, `lineage`
-//! orders the logs under one name, and `takeover` decides when a restore may replace one.
+//! which branch it belongs to (docs: design/backup.md, "The archive"). `branches` tells the branches of one cluster id
+//! apart, `lineage` orders the logs under one name, and `takeover` decides when a restore may replace one.
 //!
 //! The futures of this crate compress, encrypt and replay without yielding. Poll them on a thread that may block.
 #![forbid(unsafe_code)]

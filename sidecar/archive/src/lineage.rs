@@ -1,4 +1,4 @@
-//! Finds the newest of the logs in a directory, from the markers that successors leave (docs: decisions/0150).
+//! Finds the newest of the logs in a directory, from the markers that successors leave (docs: design/backup.md, "Takeover").
 //!
 //! Neither clocks nor recovery counts decide: a log is superseded only by one that knew where its archive ends.
 

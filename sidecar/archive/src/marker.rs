@@ -1,4 +1,4 @@
-//! The marker that a log leaves in the archives of those that it takes over from (docs: decisions/0150).
+//! The marker that a log leaves in the archives of those that it takes over from (docs: design/backup.md, "Takeover").
 
 use crate::limits::MAX_BRANCHES;
 use crate::records::{Prefix, decode, encode};

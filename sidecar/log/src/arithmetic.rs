@@ -1,4 +1,5 @@
-//! Arithmetic for apply, which must neither panic in a release nor hide a bug in a test (docs: decisions/0203).
+//! Arithmetic for apply, which must neither panic in a release nor hide a bug in a test
+//! (docs: design/replicated-state.md, "Invariants").
 
 use crate::settings::nanos;
 use core::time::Duration;

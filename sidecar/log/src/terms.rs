@@ -108,7 +108,8 @@ impl core::fmt::Debug for TermKey {
 }
 
 /// The function from names to terms. A log has one for all its life, also after a recovery or a restore, because its history
-/// files store terms (docs: decisions/0195). It is SipHash-1-3, so that no client can choose a name that has the term of another.
+/// files store terms (docs: design/appends.md, "Keyed hashes"). It is SipHash-1-3, so that no client can choose a name
+/// that has the term of another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
 pub struct TermHasher(#[n(0)] pub TermKey);

@@ -243,7 +243,7 @@ fn genesis_round_trips_and_is_bounded() {
     }
 }
 
-/// docs: decisions/0138. These bytes are on disks: they must not change.
+/// docs: design/performance.md, "Compact batches". These bytes are on disks: they must not change.
 #[test]
 fn append_in_a_run_takes_five_bytes_more_than_its_payload() {
     let command = |number: u64| {

@@ -101,7 +101,7 @@ pub enum Consistency {
     /// Sees every append that was acknowledged before the read began.
     Linearizable,
     /// Sees every append that was acknowledged at least this long before the read began (docs:
-    /// decisions/0005).
+    /// design/consensus.md, "Bounded staleness").
     StaleBounded(Duration),
 }
 

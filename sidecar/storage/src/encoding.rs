@@ -25,7 +25,8 @@ pub(crate) const SNAPSHOTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::n
 pub(crate) const FETCHED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("fetched");
 
 /// The format of a new segment: the record `format` of the table `meta`. It is the only record without a checksum, so that every
-/// version can read it. Version 0.3.0 and its predecessors wrote the lower numbers (docs: decisions/0144).
+/// version can read it. Version 0.3.0 and its predecessors wrote the lower numbers (docs: design/compatibility.md, "The
+/// test level").
 pub(crate) const FORMAT: u64 = 8;
 
 /// Names of meta records.
@@ -360,7 +361,7 @@ pub(crate) fn encode_positions(skipped: &[u32]) -> Vec<u8> {
 mod tests {
     use super::{seal_snapshot, unseal_snapshot};
 
-    /// Property: a sealed snapshot with any flipped bit is rejected (docs: decisions/0016).
+    /// Property: a sealed snapshot with any flipped bit is rejected (docs: design/durability.md, "Checksums").
     #[test]
     fn any_flipped_bit_fails_the_snapshot_checksum() {
         let sealed = seal_snapshot(7, b"\x03the state");

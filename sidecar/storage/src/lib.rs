@@ -14,9 +14,9 @@
 //!  snapshots  slot    -> system state                        at snapshot points, from the trim on
 //!  fetched    offset  -> a part of a snapshot                   while it is fetched; of the newest segment only
 //! ```
-//! Each commit is one transaction with redb's two-phase commit (docs: decisions/0003). After a failed commit
-//! nothing is retried on the same handle: the process ends (docs: design/protocol.md, "Integrity"). Why the log is
-//! in segments: docs: decisions/0009; the layout in full: docs/design/storage.md.
+//! Each commit is one transaction with redb's two-phase commit (docs: design/durability.md, "The database"). After a
+//! failed commit nothing is retried on the same handle: the process ends (docs: design/protocol.md, "Integrity").
+//! docs/design/storage.md has the full layout.
 
 /// Whether a mutant is enabled, as in the core.
 macro_rules! mutant {

@@ -251,7 +251,7 @@ impl fmt::Debug for Ballot {
 }
 
 /// Wall-clock time at the leader when an entry was proposed: microseconds since the beginning of 1970 (UTC).
-/// Only due times depend on it, and never on one member's clock (docs: decisions/0166).
+/// Only due times depend on it, and never on one member's clock (docs: design/time.md, "Timers").
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Time(#[n(0)] pub u64);

@@ -219,7 +219,7 @@ impl Settings {
     pub const FORMAT_LEVEL: u32 = 11;
     /// The oldest format level that this program can read.
     pub const MIN_FORMAT_LEVEL: u32 = 11;
-    /// A level that stands for that of the next version in tests of upgrades (docs: decisions/0144).
+    /// A level that stands for that of the next version in tests of upgrades (docs: design/compatibility.md, "The test level").
     pub const TEST_FORMAT_LEVEL: u32 = Settings::FORMAT_LEVEL + 1;
     /// The highest format level that this build can decode. Only a build with debug assertions has the test level.
     pub const MAX_FORMAT_LEVEL: u32 =

@@ -1,4 +1,4 @@
-//! The disks and the network that servers run on (docs: decisions/0173).
+//! The disks and the network that servers run on (docs: design/testing.md, "Benchmarks").
 
 use crate::relay::{Delays, Relay};
 use std::ffi::OsStr;

@@ -1,4 +1,4 @@
-//! The history of a run, for the linearizability checker (docs: decisions/0115).
+//! The history of a run, for the linearizability checker (docs: design/testing.md, "Linearizability").
 
 use super::load::Load;
 use crate::common::{Member, stderr, until};

@@ -1,4 +1,5 @@
-//! This build reads a data directory and an archive that the baseline release wrote (docs: decisions/0185).
+//! This build reads a data directory and an archive that the baseline release wrote (docs: design/compatibility.md,
+//! "Upgrade tests").
 
 use crate::common::{Member, binary, stderr};
 use std::path::Path;

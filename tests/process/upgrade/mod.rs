@@ -1,8 +1,9 @@
 //! Two versions in one cluster under load: upgrade, downgrade and upgrade again, then raise the format level
 //! (docs/operate/upgrade.md).
 //!
-//! The older version is the release that the script `baseline` names (docs: decisions/0185). The newer one is this
-//! build with the format level that exists only in tests (docs: decisions/0144).
+//! The older version is the release that the script `baseline` names (docs: design/compatibility.md, "Upgrade tests").
+//! The newer one is this build with the format level that exists only in tests (docs: design/compatibility.md, "The
+//! test level").
 
 mod fixture;
 mod stopped;

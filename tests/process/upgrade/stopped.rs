@@ -1,4 +1,5 @@
-//! This build continues a cleanly stopped log of the baseline release that uses every feature (docs: decisions/0185).
+//! This build continues a cleanly stopped log of the baseline release that uses every feature
+//! (docs: design/compatibility.md, "Upgrade tests").
 //!
 //! `record-stopped` lists the content.
 

@@ -2,7 +2,6 @@
 
 mod architecture;
 mod citations;
-mod decisions;
 mod documentation;
 mod figures;
 mod guides;

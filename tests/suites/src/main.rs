@@ -1,4 +1,4 @@
-//! Lists, checks and runs the named test suites (docs: decisions/0102).
+//! Lists, checks and runs the named test suites (docs: design/testing.md, "Suites").
 
 mod inventory;
 mod sources;

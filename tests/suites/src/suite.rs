@@ -1,4 +1,4 @@
-//! The named suites. A test declares its suite with `#[ignore = "suite: NAME"]` (docs: decisions/0102).
+//! The named suites. A test declares its suite with `#[ignore = "suite: NAME"]` (docs: design/testing.md, "Suites").
 
 use clap::ValueEnum;
 use serde::Serialize;
@@ -55,7 +55,7 @@ pub(crate) enum Suite {
     Tools,
 }
 
-/// What an end-to-end test may need that an external cluster does not offer (docs: decisions/0183).
+/// What an end-to-end test may need that an external cluster does not offer (docs: design/testing.md, "Other clusters").
 const NEEDS: [&str; 3] = ["node faults", "host access", "the local cluster"];
 
 /// The reason of an `#[ignore]` attribute: `suite: NAME`, or `suite: NAME, needs: WHAT`.

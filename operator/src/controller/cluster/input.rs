@@ -81,7 +81,7 @@ pub(crate) async fn load(
     };
     if cluster_objects.set.as_ref().is_some_and(|set| set.needs_migration) {
         // A rolled member would reject its volume. With an invalid template the StatefulSet keeps its old one, so the log can
-        // still be repaired, scaled, hibernated and woken (docs: decisions/0280).
+        // still be repaired, scaled, hibernated and woken (docs: design/compatibility.md, "Older versions").
         desired.errors.push(SpecError { part: Part::Template, why: Invalid::MigrationRequired });
     }
     adjustments::hold_changed_claims(&mut desired, &cluster_objects);

@@ -1,4 +1,4 @@
-//! The disruption budget without a quorum. docs: decisions/0122.
+//! The disruption budget without a quorum. docs: design/operator.md, "The disruption budget".
 
 use super::fixture::Fixture;
 

@@ -1,5 +1,5 @@
 """Groups of appends. A message costs far more than a small append, so the appends that wait share one. Each keeps its own
-sequence number or key, and has its own outcome (docs: decisions/0236)."""
+sequence number or key, and has its own outcome (docs: design/appends.md, "Groups of appends")."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-//! The thread that runs the driver and the peer connections (docs: decisions/0137).
+//! The thread that runs the driver and the peer connections (docs: design/performance.md, "The consensus thread").
 //!
 //! A work-stealing runtime wakes an idle worker whenever one task wakes another, and an append passes through a dozen
 //! tasks. On one thread these handovers need no system call. Nothing that blocks or that a client can multiply may run

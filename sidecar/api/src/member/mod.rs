@@ -304,7 +304,8 @@ impl Member {
     #[inline(never)]
     pub fn start(config: Config) -> LocalBoxFuture<'static, Result<Member, StartError>> {
         let span = tracing::info_span!("member", name = config.name);
-        // An `async fn` would be compiled in the crate that awaits it, with most of the member (docs: decisions/0198).
+        // An `async fn` would be compiled in the crate that awaits it, with most of the member (docs: design/tools.md,
+        // "Build profiles").
         Box::pin(Self::assemble(config).instrument(span))
     }
 

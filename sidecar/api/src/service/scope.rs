@@ -119,7 +119,8 @@ impl Remote {
         self.hash("key", key).to_vec().into()
     }
 
-    /// Retention keeps an entry until it is due, so the limit of the grant's hold applies to delays (docs: decisions/0171).
+    /// Retention keeps an entry until it is due, so the limit of the grant's hold applies to delays
+    /// (docs: design/time.md, "Timers").
     fn check_delays(&self, entries: &[NewEntry]) -> Result<()> {
         let Some(limit) = self.principal.grant.quota.retention_hold() else { return Ok(()) };
         let delay = |entry: &NewEntry| match entry.due.as_ref()? {

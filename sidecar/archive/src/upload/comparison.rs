@@ -1,4 +1,4 @@
-//! Compares the objects of an archive with a member's log, by their log digests (docs: decisions/0149).
+//! Compares the objects of an archive with a member's log, by their log digests (docs: design/backup.md, "Forks and clones").
 
 use super::source::{Source, read_values};
 use crate::catalog::Catalog;

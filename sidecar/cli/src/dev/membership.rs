@@ -1,7 +1,7 @@
 //! Scales a dev cluster and replaces its members, through the configuration entries that the operator would propose.
 //!
 //! Each step is chosen from the leader's current configuration. A step whose outcome is unknown, as after a failover, can
-//! therefore be repeated, and running a command again completes it (docs: decisions/0261).
+//! therefore be repeated, and running a command again completes it (docs: design/tools.md, "The dev cluster").
 
 use super::Target;
 use super::cluster::{Cluster, MAX_MEMBERS};

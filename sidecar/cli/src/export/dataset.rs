@@ -1,5 +1,5 @@
 //! A directory of Parquet files. Their names are its only state, and each appears atomically, so an export can be killed at
-//! any point (docs: decisions/0164).
+//! any point (docs: design/backup.md, "Parquet export").
 
 use super::columns::{FileWriter, RowGroup, create_file};
 use crate::failure::print_stderr;

@@ -1,5 +1,5 @@
 //! An inverted index of the log: for each term (the 64-bit hash of a type, a tag or an idempotency key), the indexes of
-//! the entries that have it (docs: design/storage.md, "The tag index"; decisions/0135).
+//! the entries that have it (docs: design/storage.md, "The tag index"; design/indexes.md, "The tag index").
 //!
 //! It is a log-structured merge tree whose parts cover consecutive ranges of the log. The newest parts are memtables;
 //! the others are runs, immutable sorted files. Everything is derived from the log, so a part that is missing or damaged

@@ -1,4 +1,4 @@
-//! The compact encoding of a batch's commands (docs: decisions/0138).
+//! The compact encoding of a batch's commands (docs: design/performance.md, "Compact batches").
 //!
 //! Consecutive commands mostly come from one member and one session, and append one entry. Each command begins with a
 //! byte of flags that says what it shares with those before it; numbers are then stored as differences. The flags follow

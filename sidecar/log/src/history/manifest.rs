@@ -52,7 +52,7 @@ pub struct Content {
 }
 
 /// The key that encrypts a file in the archive. It follows from the file's bytes, and not from their digest (docs:
-/// decisions/0162).
+/// design/tiering.md, "Encryption of history files").
 #[derive(Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
 pub struct FileKey(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 32]);

@@ -1,10 +1,11 @@
-//! Locks with fencing tokens (docs: decisions/0168).
+//! Locks with fencing tokens (docs: design/locks.md, "Waiters").
 //!
 //! A lock is a queue of contenders, of which the first holds it. Each has a TTL in log time, which a handover does not
 //! restart, as with etcd's leases: so a client always knows a time before which its TTL did not begin.
 //!
-//! A member cannot know whether its response has arrived, so it never releases a lock for a client (docs: decisions/0330). Two bounds
-//! limit the harm of a client that has left: a waiter ends with its own timeout, and only a renewal grants a long TTL.
+//! A member cannot know whether its response has arrived, so it never releases a lock for a client
+//! (docs: design/queues.md, "Lost responses"). Two bounds limit the harm of a client that has left: a waiter ends with
+//! its own timeout, and only a renewal grants a long TTL.
 
 mod apply;
 mod changes;

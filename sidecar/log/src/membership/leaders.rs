@@ -1,8 +1,9 @@
 //! The recent leaderships, and their fencing epochs.
 //!
 //! An epoch has the number of recoveries in the high bits, and the slot of a LeaderStart in the low ones (docs:
-//! decisions/0111). A recovery uses slots again, so a slot alone does not identify a leadership. The log itself stores
-//! slots: the leader converts a fence when it proposes the append, so that members of any version apply it alike.
+//! design/recovery.md, "Fencing epochs"). A recovery uses slots again, so a slot alone does not identify a leadership.
+//! The log itself stores slots: the leader converts a fence when it proposes the append, so that members of any version
+//! apply it alike.
 
 use crate::state_machine::SystemState;
 use crate::types::{Ballot, Slot};
@@ -63,7 +64,8 @@ impl Leaders {
 }
 
 impl SystemState {
-    /// The epoch of a slot in the log as it was after this many recoveries. A restore adds its time (docs: decisions/0216).
+    /// The epoch of a slot in the log as it was after this many recoveries. A restore adds its time
+    /// (docs: design/recovery.md, "Fencing epochs").
     fn epoch(&self, recoveries: u32, slot: Slot) -> Slot {
         let base = u64::from(recoveries).saturating_mul(1 << SLOT_BITS);
         Slot(base.saturating_add(self.copies.epoch_offset(recoveries)).saturating_add(slot.0))
@@ -87,7 +89,8 @@ impl SystemState {
         self.leaders.highest
     }
 
-    /// Whether a batch of `ballot` comes after the LeaderStart of a higher ballot (docs: decisions/0002).
+    /// Whether a batch of `ballot` comes after the LeaderStart of a higher ballot (docs: design/consensus.md, "Settling
+    /// earlier requests").
     pub(crate) fn is_void(&self, ballot: Ballot) -> bool {
         let highest = self.leaders.highest;
         inject!(VoidByNewest, highest = self.newest_leader().map_or(Ballot::ZERO, |(_, newest)| newest));

@@ -1,4 +1,5 @@
-//! Backfills: a wider query applies to entries that the queue may have passed already (docs: decisions/0265).
+//! Backfills: a wider query applies to entries that the queue may have passed already (docs: design/queues.md,
+//! "Widening a queue").
 //!
 //! The cursors stay where they are, so no finished job runs again. A member finds the entries of a range that only the wider query
 //! matches. Those that a cursor has yet to reach are left to it, and the others get their records at once. So each step keeps the

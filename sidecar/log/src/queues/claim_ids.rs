@@ -1,4 +1,4 @@
-//! Idempotent claims (docs: decisions/0330).
+//! Idempotent claims (docs: design/queues.md, "Lost responses").
 //!
 //! A client that gets no response repeats its claim with the same id, or cancels it. An id leases jobs at most once. Its jobs carry
 //! it until their worker reports on them, so a retry finds them however busy the log is. After that the log remembers the id for a

@@ -80,7 +80,8 @@ pub struct QueueConfig {
     /// The newest version of the owner's grant that a member has loaded, if the query depends on it.
     #[n(16)]
     pub grant_version: Option<GrantVersion>,
-    /// What a creation has added to the query, until the queue has all of its earlier matches (docs: decisions/0331).
+    /// What a creation has added to the query, until the queue has all of its earlier matches (docs: design/queues.md,
+    /// "Widening a queue").
     #[n(17)]
     pub widening: Option<Box<QueryVersion>>,
 }

@@ -1,4 +1,5 @@
-//! Where queues have finished jobs, so that a new queue does not repeat them by accident (docs: decisions/0331).
+//! Where queues have finished jobs, so that a new queue does not repeat them by accident (docs: design/queues.md,
+//! "Widening a queue").
 
 use super::Queues;
 use super::queue::Queue;

@@ -1,4 +1,4 @@
-//! Orders the versions of a queue's grant (docs: decisions/0196).
+//! Orders the versions of a queue's grant (docs: design/queues.md, "Queues and grants").
 //!
 //! Members load a changed access file at different times. If each searched for jobs by its own file, one member would deliver
 //! job 10 of a newly granted category, and another would skip job 11. So the queue records the newest version that any member

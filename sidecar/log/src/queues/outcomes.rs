@@ -1,4 +1,4 @@
-//! How jobs have ended (docs: decisions/0223).
+//! How jobs have ended (docs: design/queues.md, "Outcomes").
 //!
 //! Most jobs succeed, so a queue records only the exceptions. A job that is neither unfinished nor recorded is done, provided that
 //! the records are complete for its index.

@@ -1,4 +1,4 @@
-//! How many records a queue may use (docs: decisions/0222).
+//! How many records a queue may use (docs: design/queues.md, "Fairness").
 //!
 //! Records are counted, not reserved. Each queue has a few of its own, and takes the others from a pool: at most half of what the
 //! other queues leave free. So a queue whose jobs all fail stalls when it has half of the pool, and a second one at a quarter. The

@@ -1,4 +1,5 @@
-//! The two ways in which a queue's cursors move back: a seek, and a rewind of the due clock (docs: decisions/0224).
+//! The two ways in which a queue's cursors move back: a seek, and a rewind of the due clock (docs: design/queues.md,
+//! "Moving cursors back").
 
 use super::Queues;
 use super::command::{JobAction, QueueUpdate, Seek};

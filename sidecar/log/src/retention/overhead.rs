@@ -1,4 +1,4 @@
-//! The part of the log that is no application's entries (docs: decisions/0197).
+//! The part of the log that is no application's entries (docs: design/retention.md, "The default retention").
 //!
 //! Retention by entries or bytes leaves it out. Otherwise a client that may not append could expire the entries of others, with
 //! requests that only take slots, or with system entries.

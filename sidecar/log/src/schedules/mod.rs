@@ -1,4 +1,4 @@
-//! Schedules: entries that the leader appends by a cron expression (docs: decisions/0170).
+//! Schedules: entries that the leader appends by a cron expression (docs: design/time.md, "Schedules").
 //!
 //! [`next_tick`] decides what the leader proposes.
 

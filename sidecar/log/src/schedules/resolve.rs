@@ -1,4 +1,4 @@
-//! What the leader proposes for a schedule (docs: decisions/0170).
+//! What the leader proposes for a schedule (docs: design/time.md, "Schedules").
 
 use super::Schedule;
 use super::command::{

@@ -45,7 +45,7 @@ impl SystemState {
     ///
     /// The list of points is bounded, and grows while trims are held back. Its second half is reserved for points by size:
     /// each is half as far again from the start of the log as the one before, so they last until the log is far larger than
-    /// its volume (docs: decisions/0108).
+    /// its volume (docs: design/consensus.md, "Snapshot points").
     pub fn is_snapshot_point_due(&self, volume: u64) -> bool {
         let points = &self.trimming.points;
         if points.len() >= limits::SNAPSHOT_POINTS {
@@ -118,7 +118,7 @@ impl SystemState {
     /// By how much a batch advances log time, if the time `passed` since the last batch.
     ///
     /// While a consumer may expire, a log with a leader has a batch for each eighth of the expiry. A much longer gap was an
-    /// outage, in which the consumer's owner could not renew it, so it does not count (docs: decisions/0041).
+    /// outage, in which the consumer's owner could not renew it, so it does not count (docs: design/time.md, "Log time").
     pub fn limit_time_advance(&self, passed: Duration) -> Duration {
         let Some(expiry) = self.consumers.shortest_expiry() else { return passed };
         let batch_interval = (expiry / POINTS_PER_MAX_AGE).max(MIN_BATCH_INTERVAL);

@@ -1,5 +1,5 @@
-//! What holds for the replicated state after every slot (docs: decisions/0203). Each part states its own invariants, beside its
-//! fields.
+//! What holds for the replicated state after every slot (docs: design/replicated-state.md, "Invariants"). Each part
+//! states its own invariants, beside its fields.
 
 use super::SystemState;
 use crate::limits;

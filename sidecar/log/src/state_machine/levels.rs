@@ -1,4 +1,4 @@
-//! The format level that each kind of value, operation and change needs (docs: decisions/0013).
+//! The format level that each kind of value, operation and change needs (docs: design/compatibility.md, "Format levels").
 //!
 //! A member of an older version cannot read a kind that was added later. So each kind has the level at which
 //! it was added, and nothing above the log's level is proposed or sent. The level rises by a log entry, once

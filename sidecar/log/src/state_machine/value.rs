@@ -38,7 +38,7 @@ pub enum Value {
         /// The leader's ballot.
         #[n(0)]
         ballot: Ballot,
-        /// A random key. That of the log's first leader becomes the key of its terms (docs: decisions/0195).
+        /// A random key. That of the log's first leader becomes the key of its terms (docs: design/appends.md, "Keyed hashes").
         #[n(1)]
         key: TermKey,
     },
@@ -46,7 +46,7 @@ pub enum Value {
     #[n(2)]
     Batch {
         /// The ballot of the leader that took the commands. After a LeaderStart of a higher ballot the batch is
-        /// void (docs: decisions/0002).
+        /// void (docs: design/consensus.md, "Settling earlier requests").
         #[n(0)]
         ballot: Ballot,
         /// How far the batch advances log time: the leader's clock since its previous batch. For its first

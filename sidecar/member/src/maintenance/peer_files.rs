@@ -16,7 +16,8 @@ use tonic::{Request, Response, Status};
 
 /// Largest request in bytes: a request holds only a few ids.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
-/// Rate at which one member sends checkpoints to all its peers together, in bytes per second (docs: decisions/0010).
+/// Rate at which one member sends checkpoints to all its peers together, in bytes per second
+/// (docs: design/consensus.md, "Checkpoints").
 const CHECKPOINT_RATE: u64 = 128 << 20;
 /// The same for history files.
 const HISTORY_RATE: u64 = 512 << 20;

@@ -1,4 +1,5 @@
-//! The one setting for the memory of a member's caches, and each cache's share of it (docs: decisions/0234).
+//! The one setting for the memory of a member's caches, and each cache's share of it (docs: design/indexes.md, "The
+//! stream cache").
 
 /// The memory that a member's caches may use together. They take it only as they fill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,8 @@ pub async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + '
     }
 }
 
-/// Not generic, so that Tokio's task machinery is compiled once, and not for each caller (docs: decisions/0198).
+/// Not generic, so that Tokio's task machinery is compiled once, and not for each caller (docs: design/tools.md, "Build
+/// profiles").
 async fn run_erased(work: Box<dyn FnOnce() -> AnyOutput + Send>) -> AnyOutput {
     match tokio::task::spawn_blocking(work).await {
         Ok(done) => done,

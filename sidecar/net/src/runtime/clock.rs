@@ -20,7 +20,8 @@ pub fn now() -> Instant {
     Instant(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
-/// Microseconds by which a dev cluster has advanced the wall clock; 0 in any other process (docs: decisions/0175).
+/// Microseconds by which a dev cluster has advanced the wall clock; 0 in any other process (docs: design/time.md, "Time
+/// in a dev cluster").
 static DEV_OFFSET: AtomicU64 = AtomicU64::new(0);
 
 /// Sets how far [`wall_time`] is ahead of the system's clock.
@@ -33,7 +34,7 @@ pub fn with_dev_offset(time: Time) -> Time {
     Time(time.0.saturating_add(DEV_OFFSET.load(Ordering::Relaxed)).min(Time::LATEST.0))
 }
 
-/// The wall clock's time. It may go backwards, so no decision depends on one clock (docs: decisions/0166).
+/// The wall clock's time. It may go backwards, so no decision depends on one clock (docs: design/time.md, "Timers").
 pub fn wall_time() -> Time {
     with_dev_offset(system_time())
 }
@@ -49,7 +50,7 @@ const MAX_STEP: Duration = Duration::from_secs(60);
 /// Time for which a larger step must last before it is followed.
 const STEP_DELAY: Duration = Duration::from_secs(300);
 
-/// The source of entry times: the wall clock without short jumps into the future (docs: decisions/0112).
+/// The source of entry times: the wall clock without short jumps into the future (docs: design/time.md, "Entry times").
 ///
 /// Entry times never decrease, so one entry with a time far ahead would freeze them until then.
 #[derive(Debug)]

@@ -1,5 +1,5 @@
-//! The format level that each kind of message needs (docs: decisions/0013). There is no catch-all arm: a new kind does not
-//! compile until it has a level.
+//! The format level that each kind of message needs (docs: design/compatibility.md, "Format levels"). There is no
+//! catch-all arm: a new kind does not compile until it has a level.
 
 use super::Message;
 use crate::log::Settings;

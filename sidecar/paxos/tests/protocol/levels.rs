@@ -1,4 +1,4 @@
-//! No leader proposes what a member of an older version cannot read (docs: decisions/0013).
+//! No leader proposes what a member of an older version cannot read (docs: design/compatibility.md, "Format levels").
 
 use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, m};

@@ -303,7 +303,8 @@ fn a_report_that_comes_during_recovery_extends_it() {
     assert_eq!(value_proposed_in(&lab, 2), Some(batch("two", 0, 3)));
 }
 
-/// docs: decisions/0002: what a promise reports after LeaderStart was not chosen, and is not adopted.
+/// docs: design/consensus.md, "Settling earlier requests": what a promise reports after LeaderStart was not chosen, and
+/// is not adopted.
 #[test]
 fn report_after_leader_start_is_not_adopted() {
     let mut lab = lab_with_candidate();

@@ -1,5 +1,5 @@
 //! Replacing a member's log by another one that was written beside it: a recovery replaces a survivor's log with the
-//! initial log of a new cluster (docs: decisions/0090).
+//! initial log of a new cluster (docs: design/recovery.md, "Recovery in place").
 //!
 //! ```text
 //!  successor/log      the new log while it is written; removed if the process ends, unless it is resumable

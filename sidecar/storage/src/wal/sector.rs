@@ -1,4 +1,5 @@
-//! The layout of a WAL file: a header, and sectors that each have a checksum (docs: decisions/0103).
+//! The layout of a WAL file: a header, and sectors that each have a checksum (docs: design/durability.md, "Torn writes
+//! and damage").
 //!
 //! ```text
 //!  file     header block (4 KiB) | blocks of records

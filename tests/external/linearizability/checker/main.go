@@ -1,4 +1,4 @@
-// Command checker has Porcupine check that a history of a Synod log is linearizable (docs: decisions/0115).
+// Command checker has Porcupine check that a history of a Synod log is linearizable (docs: design/testing.md, "Linearizability").
 //
 // The exit status is 0 if it is, and 1 if it is not or the check is inconclusive.
 package main

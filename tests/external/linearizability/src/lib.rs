@@ -1,5 +1,5 @@
 //! Histories of client operations for [Porcupine](https://github.com/anishathalye/porcupine), a linearizability
-//! checker (docs: decisions/0115). `checker/` has the model of the log, and `build` compiles it.
+//! checker (docs: design/testing.md, "Linearizability"). `checker/` has the model of the log, and `build` compiles it.
 
 mod clients;
 mod labels;

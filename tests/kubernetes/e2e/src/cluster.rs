@@ -1,4 +1,4 @@
-//! The Kubernetes cluster under test: the local one, or any other (docs: decisions/0183).
+//! The Kubernetes cluster under test: the local one, or any other (docs: design/testing.md, "Other clusters").
 
 use std::env;
 use std::fs::{self, File};

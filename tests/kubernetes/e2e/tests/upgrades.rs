@@ -1,5 +1,5 @@
 //! An installation is upgraded under load, as docs/operate/upgrade.md says. The newer sidecar is this one with the format level
-//! that exists only in tests (docs: decisions/0144).
+//! that exists only in tests (docs: design/compatibility.md, "The test level").
 
 use serde_json::Value;
 use synod_e2e::load::Load;

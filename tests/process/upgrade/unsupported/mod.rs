@@ -1,4 +1,5 @@
-//! The data that `record` wrote with version 0.3.0 is rejected, and stays unchanged (docs: decisions/0280).
+//! The data that `record` wrote with version 0.3.0 is rejected, and stays unchanged (docs: design/compatibility.md,
+//! "Older versions").
 //!
 //! The test `guides::migrate` imports its export.
 

@@ -15,7 +15,7 @@
 //! One seed in sixteen has [lasting conditions](director::environment) instead of faults, and requires progress during them.
 //!
 //! A seed may also select a [`mix`] of workloads. Each member then runs the real history worker and the leader's duties
-//! ([`maintenance`]), and a model of each feature checks every chosen command (docs: decisions/0200).
+//! ([`maintenance`]), and a model of each feature checks every chosen command (docs: design/testing.md, "One simulator").
 //!
 //! ```text
 //!   workloads --requests--> resolver --> core --chosen slots--> reference replica --each command--> models

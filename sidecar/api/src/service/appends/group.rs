@@ -1,4 +1,4 @@
-//! A group of independent appends, from its validation to its outcomes (docs: decisions/0233).
+//! A group of independent appends, from its validation to its outcomes (docs: design/appends.md, "Groups of appends").
 
 use super::PreparedAppend;
 use crate::convert;

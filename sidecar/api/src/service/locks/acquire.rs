@@ -1,4 +1,4 @@
-//! Waits for a lock on behalf of a client. If the client goes away, nothing is undone (docs: decisions/0330).
+//! Waits for a lock on behalf of a client. If the client goes away, nothing is undone (docs: design/queues.md, "Lost responses").
 
 use super::to_proto;
 use crate::service::{RequestContext, Service};

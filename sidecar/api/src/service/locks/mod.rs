@@ -1,4 +1,4 @@
-//! Locks with fencing tokens (docs: decisions/0168).
+//! Locks with fencing tokens (docs: design/locks.md, "Waiters").
 
 mod acquire;
 mod prefix_watch;

@@ -1,4 +1,4 @@
-//! Gives a queue the jobs that a wider query finds among earlier entries (docs: decisions/0265).
+//! Gives a queue the jobs that a wider query finds among earlier entries (docs: design/queues.md, "Widening a queue").
 
 use super::status::QueueState;
 use super::unknown_queue;

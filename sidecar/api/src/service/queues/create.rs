@@ -1,4 +1,4 @@
-//! Creates queues, and widens their queries (docs: decisions/0331).
+//! Creates queues, and widens their queries (docs: design/queues.md, "Widening a queue").
 //!
 //! Every worker creates its queue when it starts, so the requests of two releases alternate during a rollout. None of them may
 //! repeat finished jobs, or skip jobs that nobody has run, unless it says where to start.

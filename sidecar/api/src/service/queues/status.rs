@@ -108,8 +108,9 @@ impl QueueState {
         }
     }
 
-    /// Narrows the queue to the categories that its grant has now (docs: decisions/0196). The grant is read after the state,
-    /// so an entry that was appended after a change of the grant is never judged by the former categories.
+    /// Narrows the queue to the categories that its grant has now (docs: design/queues.md, "Queues and grants"). The
+    /// grant is read after the state, so an entry that was appended after a change of the grant is never judged by the
+    /// former categories.
     pub(super) fn within_grant(mut self, shared: &Shared) -> QueueState {
         let Some(owner) = &self.owner else { return self };
         let Some((grant, modified)) = shared.access().grant_named(owner) else {

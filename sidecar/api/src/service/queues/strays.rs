@@ -2,7 +2,7 @@
 //!
 //! They were appended under another version of the grant. That version may be a newer one that has neither arrived here nor
 //! been recorded in the queue yet. The queue therefore takes them, and a member at which the grant may read them delivers them
-//! (docs: decisions/0196).
+//! (docs: design/queues.md, "Queues and grants").
 
 use std::sync::Arc;
 use synod_log::Index;

@@ -1,4 +1,4 @@
-//! Tables: the last entries of a category's streams (docs: decisions/0169).
+//! Tables: the last entries of a category's streams (docs: design/locks.md, "Tables").
 
 mod watch;
 

@@ -1,4 +1,4 @@
-//! The streams and types of the unsealed entries (docs: decisions/0242).
+//! The streams and types of the unsealed entries (docs: design/indexes.md, "The name index").
 //!
 //! The index consists of parts for disjoint ranges of the log. A restart, damage, a purge or a lack of space leaves gaps between
 //! them. A listing reads the entries of a gap from the log, and records them here for the next one.

@@ -1,4 +1,4 @@
-//! The entries that report new dead letters (docs: decisions/0223).
+//! The entries that report new dead letters (docs: design/queues.md, "Outcomes").
 
 use crate::deletion::FollowUp;
 use crate::entry::Entry;

@@ -1,7 +1,7 @@
 //! Restores the log of an uninitialized member in its running process, also as a standby (docs: reference/backup.md, "Restore").
 //!
-//! The restored log is a draft until one rename replaces the member's empty log, as in a recovery (docs: decisions/0090).
-//! So a partial log never votes. [`Takeover`] makes the decisions.
+//! The restored log is a draft until one rename replaces the member's empty log, as in a recovery
+//! (docs: design/recovery.md, "Recovery in place"). So a partial log never votes. [`Takeover`] makes the decisions.
 
 use super::sink::DraftSink;
 use super::state::{State, run_on_thread};

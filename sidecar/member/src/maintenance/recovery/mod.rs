@@ -1,5 +1,5 @@
 //! Disaster recovery from a permanently lost quorum, in place on a surviving member (docs: design/protocol.md, "Disaster
-//! recovery"; decisions/0090).
+//! recovery"; design/recovery.md, "Recovery in place").
 //!
 //! ```text
 //!  plan     this disk + what the other survivors have beyond it --> core --> report and digest

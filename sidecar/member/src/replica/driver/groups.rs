@@ -1,4 +1,4 @@
-//! Groups of independent appends, which share a command, a permit and a response (docs: decisions/0233).
+//! Groups of independent appends, which share a command, a permit and a response (docs: design/appends.md, "Groups of appends").
 
 use super::in_flight::InFlightPermit;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! Pages of evicted entries (docs: decisions/0163). An attempt to read one fails with the blocks that it needs. They are fetched
-//! while the reader holds nothing that other reads need, and the next attempt has them.
+//! Pages of evicted entries (docs: design/tiering.md, "Cold reads"). An attempt to read one fails with the blocks that
+//! it needs. They are fetched while the reader holds nothing that other reads need, and the next attempt has them.
 
 use crate::replica::driver::PageSize;
 use crate::replica::files::cold::timed_out;

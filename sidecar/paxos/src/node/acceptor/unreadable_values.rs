@@ -1,4 +1,5 @@
-//! Slots in which others accepted a value that this version may be unable to read (docs: decisions/0012).
+//! Slots in which others accepted a value that this version may be unable to read (docs: design/consensus.md,
+//! "Undecodable values").
 
 use crate::io::Notice;
 use crate::log::Value;

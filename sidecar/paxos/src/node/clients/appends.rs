@@ -8,9 +8,9 @@
 //! ```
 //!
 //! A call is forwarded under one ballot only, and the leader takes each forwarded call of a peer once. So after a
-//! LeaderStart of a higher ballot, a call that is not applied certainly never will be (docs: decisions/0002). The
-//! leader takes the calls in order. If a client cancels a forwarded call, it is still resent until the leader takes it,
-//! since the calls after it would wait forever otherwise.
+//! LeaderStart of a higher ballot, a call that is not applied certainly never will be (docs: design/consensus.md,
+//! "Settling earlier requests"). The leader takes the calls in order. If a client cancels a forwarded call, it is still
+//! resent until the leader takes it, since the calls after it would wait forever otherwise.
 
 mod forwarding;
 

@@ -129,7 +129,7 @@ impl Node {
         proposer.reported_chosen = proposer.reported_chosen.max(chosen_through);
         // Once LeaderStart is proposed, every configuration that an earlier ballot could have proposed in has
         // promised. What a later promise reports was not chosen, and adopting it would contradict what
-        // LeaderStart settled (docs: decisions/0002).
+        // LeaderStart settled (docs: design/consensus.md, "Settling earlier requests").
         let uses_reports = matches!(proposer.phase, Phase::Preparing | Phase::Recovering);
         inject!(LaterReportsIgnored, uses_reports = proposer.phase == Phase::Preparing);
         inject!(LateReport, uses_reports = true);
@@ -202,7 +202,7 @@ impl Node {
 }
 
 /// Whether a promise from `first` on lacks the record of a slot that its sender knows to be chosen. The sender
-/// cannot report what it has lost, so the promise is not complete (docs: decisions/0017).
+/// cannot report what it has lost, so the promise is not complete (docs: design/identity.md, "Missing slot records").
 fn lacks_chosen_record(records: &[SlotRecord], first: Slot, chosen_through: Slot) -> bool {
     inject!(MissingPromised, return false);
     let mut next = first;

@@ -1,4 +1,4 @@
-//! The history of a round, for the linearizability checker (docs: decisions/0115).
+//! The history of a round, for the linearizability checker (docs: design/testing.md, "Linearizability").
 
 use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};

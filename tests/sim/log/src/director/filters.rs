@@ -1,5 +1,5 @@
 //! Message filters, which drop every message of some types on some links for a while, and faults that are aimed
-//! at new leaders (docs: decisions/0114).
+//! at new leaders (docs: design/testing.md, "Targeted faults").
 //!
 //! Random loss is repaired by the next retry, and a cut link carries nothing. Only a filter lets a member learn
 //! one fact while it stays ignorant of another.

@@ -1,4 +1,5 @@
-//! A claim leases jobs once, however often it arrives, and a lost response uses no attempt (docs: decisions/0330).
+//! A claim leases jobs once, however often it arrives, and a lost response uses no attempt (docs: design/queues.md,
+//! "Lost responses").
 
 use super::transition::Transition;
 use crate::coverage::{Case, Coverage};

@@ -1,4 +1,4 @@
-//! Each death has one report, in those of the job's streams that have not ended (docs: decisions/0223).
+//! Each death has one report, in those of the job's streams that have not ended (docs: design/queues.md, "Outcomes").
 
 use super::removal::{Record, RemovalModel};
 use super::transition::Transition;

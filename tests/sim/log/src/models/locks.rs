@@ -1,5 +1,6 @@
-//! One lock as a list of contenders (docs: decisions/0168). Tokens grow, a client keeps the lock for as long as it may believe so
-//! and no longer than its TTL, waiters are served in order, and no append passes with an old token.
+//! One lock as a list of contenders (docs: design/locks.md, "Waiters"). Tokens grow, a client keeps the lock for as
+//! long as it may believe so and no longer than its TTL, waiters are served in order, and no append passes with an old
+//! token.
 
 use super::transition::{Intent, Transition};
 use crate::clocks::Clocks;

@@ -1,4 +1,5 @@
-//! No tick of a schedule is early or repeated, and only those that its policy drops are missing (docs: decisions/0170).
+//! No tick of a schedule is early or repeated, and only those that its policy drops are missing (docs: design/time.md,
+//! "Schedules").
 
 use super::transition::{Intent, Transition};
 use crate::coverage::{Case, Coverage};

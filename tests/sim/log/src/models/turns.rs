@@ -1,4 +1,5 @@
-//! No group starves: while it has a job that could run, no other group starts more than a few (docs: decisions/0222).
+//! No group starves: while it has a job that could run, no other group starts more than a few (docs: design/queues.md,
+//! "Fairness").
 
 use super::transition::{Transition, has_receipt};
 use crate::violation::{Violation, ensure};

@@ -1,4 +1,4 @@
-//! Objects without an owner, and objects restored from a backup. docs: decisions/0120.
+//! Objects without an owner, and objects restored from a backup. docs: design/operator.md, "Adoption".
 
 use serde_json::{Value, json};
 use synod_operator::model::names::{ANNOTATION_NAMESPACE, ClusterName};

@@ -1,4 +1,4 @@
-//! Invalid specs, and requests that the API server rejects permanently. docs: decisions/0100.
+//! Invalid specs, and requests that the API server rejects permanently. docs: design/operator.md, "Rejected writes".
 
 use serde_json::json;
 use synod_opsim::api::{CLUSTER, PODS, PVCS, SET};

@@ -1,4 +1,4 @@
-//! Another version or another installation of the operator. docs: decisions/0039.
+//! Another version or another installation of the operator. docs: design/operator.md, "Operator upgrades".
 
 use serde_json::json;
 use synod_opsim::api::{CLUSTER, PVCS, SET};
@@ -107,7 +107,7 @@ fn second_installation_takes_over_only_when_the_first_is_gone() {
     assert_eq!((s.voters().len(), &s.status()["operator"]), (3, &json!(second)));
 }
 
-/// docs: decisions/0280. Version 0.2.0 wrote no data version.
+/// docs: design/compatibility.md, "Older versions". Version 0.2.0 wrote no data version.
 #[test]
 fn log_of_an_unsupported_version_keeps_its_template() {
     for version in [None, Some("0.3")] {
