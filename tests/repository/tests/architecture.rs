@@ -1,4 +1,4 @@
-//! docs: design/architecture.md describes the code as it is.
+//! docs: design/architecture.md and design/multi-paxos.md describe the code as it is.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -52,4 +52,20 @@ fn named_files_exist() {
     assert!(files.len() >= 15, "only {files:?} were found");
     let missing: Vec<_> = files.iter().filter(|file| !workspace().join(file).is_file()).collect();
     assert!(missing.is_empty(), "{missing:?} do not exist");
+}
+
+/// Each row of the page's tables names a file, and then functions or tests in that file.
+#[test]
+fn multi_paxos_page_names_real_code_and_tests() {
+    let page = read("docs/design/multi-paxos.md");
+    let rows: Vec<&str> = page.lines().filter(|line| line.starts_with('|') && line.contains('`')).collect();
+    assert!(rows.len() >= 30, "only {rows:?} were found");
+    for row in rows {
+        let mut names = quoted(row);
+        let file = names.next().expect("a row names a file");
+        let source = read(file);
+        for name in names {
+            assert!(source.contains(&format!("fn {name}(")), "{file} has no function {name}");
+        }
+    }
 }
