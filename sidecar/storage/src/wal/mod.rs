@@ -40,8 +40,9 @@ pub(crate) use record::Entry;
 pub(crate) use replay::{GAP, OnCorruption, replay};
 pub(crate) use witness::check_segment;
 
-/// Batching delay: how long a record waits for others before it is moved.
-const BATCH_DELAY: Duration = Duration::from_millis(200);
+/// Batching delay: how long a record waits for others before it is moved. A transaction writes about ten pages however little
+/// it changes, so a shorter delay would multiply what a log with few appends writes.
+const BATCH_DELAY: Duration = Duration::from_secs(2);
 /// Minimum length of each file, in bytes. Every length is a multiple of it.
 const MIN_FILE_BYTES: u64 = 16 << 10;
 /// Maximum length of each file, in bytes.
