@@ -137,15 +137,8 @@ fn merge<D: Name>(message: &mut D, received: &Bytes) -> Result<(), String> {
     message.merge(received.clone()).map_err(|error| format!("the message cannot be read: {error}"))?;
     // If the known fields account for every byte, the search is not needed.
     #[cfg(feature = "server")]
-    if D::PACKAGE == "synod.v1"
-        && D::NAME.ends_with("Request")
-        && message.encoded_len() != received.len()
-        && let Some(field) = crate::unknown_fields::find(&D::full_name(), received)
-    {
-        let version = env!("CARGO_PKG_VERSION");
-        return Err(format!(
-            "{field} is unknown to this member: use a client for Synod {version}, or upgrade the log"
-        ));
+    if D::PACKAGE == "synod.v1" && D::NAME.ends_with("Request") && message.encoded_len() != received.len() {
+        crate::unknown_fields::check(&D::full_name(), received)?;
     }
     Ok(())
 }

@@ -5,6 +5,8 @@
 //! reader skips what it does not know, except that a member rejects such a request of `synod.v1`.
 #![forbid(unsafe_code)]
 
+#[cfg(feature = "server")]
+mod append_view;
 pub mod codec;
 mod failure;
 #[cfg(feature = "json")]
@@ -15,6 +17,8 @@ mod times;
 #[cfg(feature = "server")]
 mod unknown_fields;
 
+#[cfg(feature = "server")]
+pub use append_view::{AppendView, EntryView};
 pub use failure::DOMAIN;
 pub use prost_types::Timestamp;
 pub use reason::{ErrorKind, RetryClass};
@@ -38,6 +42,18 @@ pub mod v1 {
     impl<T: Into<bytes::Bytes>> From<T> for NewEntry {
         fn from(payload: T) -> NewEntry {
             NewEntry { payload: payload.into(), ..NewEntry::default() }
+        }
+    }
+
+    impl AppendStreamRequest {
+        /// A request with this group of appends.
+        pub fn new(
+            request_id: u64,
+            timeout_ms: u32,
+            appends: impl IntoIterator<Item = AppendRequest>,
+        ) -> AppendStreamRequest {
+            let appends = appends.into_iter().map(|append| prost::Message::encode_to_vec(&append).into());
+            AppendStreamRequest { request_id, timeout_ms, appends: appends.collect() }
         }
     }
 

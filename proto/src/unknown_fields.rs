@@ -34,8 +34,15 @@ fn add_messages(messages: &mut HashMap<String, Fields>, scope: &str, declared: &
     }
 }
 
-/// Describes the first unknown field in a valid encoding of the message with this full name.
-pub(crate) fn find(name: &str, mut bytes: &[u8]) -> Option<String> {
+/// Fails with a message for the client if a valid encoding of the message with this full name has an unknown field.
+pub(crate) fn check(name: &str, bytes: &[u8]) -> Result<(), String> {
+    let Some(field) = find(name, bytes) else { return Ok(()) };
+    let version = env!("CARGO_PKG_VERSION");
+    Err(format!("{field} is unknown to this member: use a client for Synod {version}, or upgrade the log"))
+}
+
+/// Describes the first unknown field.
+fn find(name: &str, mut bytes: &[u8]) -> Option<String> {
     let fields = MESSAGES.get(name)?;
     while !bytes.is_empty() {
         let (number, wire_type) = decode_key(&mut bytes).ok()?;

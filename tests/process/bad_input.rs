@@ -51,7 +51,7 @@ async fn oversized_requests_are_rejected() {
     let error = synod_client::wire::error(&log.append(huge()).await.unwrap_err());
     assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Request), "{error}");
     assert_eq!(error.outcome, Outcome::NotAppended);
-    let request = AppendStreamRequest { request_id: 1, appends: vec![huge()], timeout_ms: 0 };
+    let request = AppendStreamRequest::new(1, 0, [huge()]);
     let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
     let error = synod_client::wire::error(&status.message().await.unwrap_err());
     assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Request), "{error}");
@@ -82,7 +82,7 @@ async fn unfinished_stream_reports_an_error() {
     let mut cluster = Cluster::start_formed(1).await;
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
     let append = AppendRequest { entries: vec!["one".into()], ..Default::default() };
-    let first = AppendStreamRequest { request_id: 1, appends: vec![append], timeout_ms: 0 };
+    let first = AppendStreamRequest::new(1, 0, [append]);
     // The client has more to send.
     let requests = futures::stream::iter([first]).chain(futures::stream::pending());
     let mut status = log.append_stream(requests).await.unwrap().into_inner();
@@ -125,7 +125,7 @@ async fn headers_out_of_their_bounds() {
         let failure = Failure::from_status(&status).unwrap();
         let reported = (failure.kind(), failure.outcome());
         assert_eq!(reported, (reason, Outcome::NotAppended), "{status}");
-        let request = AppendStreamRequest { request_id: 1, appends: vec![request], timeout_ms: 0 };
+        let request = AppendStreamRequest::new(1, 0, [request]);
         let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
         let reported = match status.message().await {
             Ok(Some(AppendStreamResponse { outcomes, .. })) => outcomes[0].failure.as_ref().unwrap().kind(),
@@ -221,7 +221,7 @@ async fn malformed_append_fails_only_its_request() {
     let cluster = Cluster::start_formed(1).await;
     let good = |request_id| {
         let append = AppendRequest { entries: vec!["fine".into()], ..AppendRequest::default() };
-        Bytes::from(AppendStreamRequest { request_id, appends: vec![append], timeout_ms: 0 }.encode_to_vec())
+        Bytes::from(AppendStreamRequest::new(request_id, 0, [append]).encode_to_vec())
     };
     // Request 2, and three bytes that are not an append.
     let bad = Bytes::from_static(b"\x08\x02\x12\x03\x52\xff\xff");
@@ -264,7 +264,7 @@ async fn deadline_has_the_same_code_on_every_rpc() {
     let mut request = tonic::Request::new(append());
     request.set_timeout(timely(2_000));
     let unary = log.append(request).await.unwrap_err();
-    let request = AppendStreamRequest { request_id: 1, appends: vec![append()], timeout_ms: 2_000 };
+    let request = AppendStreamRequest::new(1, 2_000, [append()]);
     let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
     let Some(streamed) = status.message().await.unwrap().unwrap().outcomes.remove(0).failure else {
         panic!("it was appended without a quorum");

@@ -1,19 +1,16 @@
 //! Converts the core's view to the messages of the API.
 
-use super::receipts;
+use super::{new_entries, receipts};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::locks::LockToken;
 use synod_log::membership::Configuration;
 use synod_log::query::{Query, QueryItem, TermHasher};
-use synod_log::queues::DEAD_LETTER_HEADER;
-use synod_log::schedules::TICK_HEADERS;
 use synod_log::settings::{ElectionSettings, Limits, Retention, Settings};
 use synod_log::state_machine::Reply;
-use synod_log::timers::due::Due;
-use synod_log::value::{Append, Condition, Entry, Operation, Preconditions, SystemEntryKind};
-use synod_log::{limits, value};
+use synod_log::value;
+use synod_log::value::{Append, Condition, Operation, Preconditions};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{ClusterHistory, Identity, StatusReport};
 pub(crate) use synod_member::replica::entry_messages::entry;
@@ -22,14 +19,11 @@ use synod_member::transport::wire::ballot_to_wire;
 use synod_net::runtime::space::{Space, SpaceLevel};
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{ClusterId, Index, MemberId, SessionId, Slot, Status};
-use synod_proto::v1::{self, Reason, Resource, append_request};
+use synod_proto::AppendView;
+use synod_proto::v1::{self, append_request};
 
 /// This program's version.
 pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// The longest delay of an entry: 100 years.
-pub(crate) const MAX_DELAY: Duration = Duration::from_secs(36_525 * 86_400);
-/// The beginning of the year 2200, in microseconds. A later due time is more likely in the wrong unit.
-const DUE_TIME_END: u64 = 7_258_118_400_000_000;
 
 fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
@@ -289,93 +283,6 @@ fn or_default_value<T: Default + PartialEq>(wanted: T, default: T) -> T {
     if wanted == T::default() { default } else { wanted }
 }
 
-fn check_header_count(headers: usize) -> Result<()> {
-    let max = limits::REQUEST_HEADERS;
-    if headers <= max {
-        return Ok(());
-    }
-    let message = format!(
-        "an append has at most {max} headers, not {headers}: split it into several requests, which are not atomic together"
-    );
-    Err(Box::new(failure::rejected(Reason::TooLarge.of(Resource::Request), message)))
-}
-
-pub(crate) fn new_entries(entries: Vec<v1::NewEntry>) -> Result<Vec<Entry>> {
-    check_header_count(entries.iter().map(|entry| entry.headers.len()).sum())?;
-    // Not `collect`: it would reuse the request's larger allocation, and keep it for as long as the append waits.
-    let mut converted = Vec::with_capacity(entries.len());
-    for v1::NewEntry { payload, headers, r#type, tags, tombstone, due } in entries {
-        let entry = if tombstone != 0 {
-            new_tombstone(
-                tombstone,
-                &tags,
-                payload.is_empty() && headers.is_empty() && r#type.is_empty() && due.is_none(),
-            )?
-        } else if headers.is_empty() && r#type.is_empty() && tags.is_empty() {
-            Entry::from(payload)
-        } else {
-            check_not_reserved(&r#type, &headers)?;
-            let entry = Entry::new(payload, &headers).map_err(failure::invalid)?;
-            entry.with_tags(&r#type, &tags).map_err(failure::invalid)?
-        };
-        converted.push(match due {
-            Some(due) => entry.with_due(new_due(due)?),
-            None => entry,
-        });
-    }
-    Ok(converted)
-}
-
-/// Rejects the types and headers by which the log's own entries are recognized.
-fn check_not_reserved(event_type: &str, headers: &BTreeMap<String, String>) -> Result<()> {
-    if let Some(name) =
-        TICK_HEADERS.into_iter().chain([DEAD_LETTER_HEADER]).find(|name| headers.contains_key(*name))
-    {
-        return Err(failure::invalid(format!(
-            "only the log itself sets the header `{name}`: remove it, or give it another name"
-        )));
-    }
-    let prefix = Entry::SYSTEM_TYPE_PREFIX;
-    if event_type.starts_with(prefix) {
-        let message = format!(
-            "types that begin with {prefix:?} are reserved for system entries: choose another `type`"
-        );
-        return Err(failure::invalid(message));
-    }
-    Ok(())
-}
-
-fn new_due(due: v1::new_entry::Due) -> Result<Due> {
-    match due {
-        v1::new_entry::Due::Delay(delay) => synod_proto::span(&delay)
-            .filter(|delay| *delay <= MAX_DELAY)
-            .map(Due::After)
-            .ok_or_else(|| failure::invalid("`delay` must be between 0 and 100 years")),
-        v1::new_entry::Due::DueTime(time) => synod_proto::micros(&time)
-            .filter(|micros| *micros < DUE_TIME_END)
-            .map(|micros| Due::At(synod_log::Time(micros)))
-            .ok_or_else(|| failure::invalid("`due_time` must be a valid time in the years 1970 to 2199")),
-    }
-}
-
-fn new_tombstone(kind: i32, tags: &[String], has_only_tags: bool) -> Result<Entry> {
-    let marker = match v1::Tombstone::try_from(kind) {
-        Ok(v1::Tombstone::Delete) => SystemEntryKind::Delete,
-        Ok(v1::Tombstone::Erase) => SystemEntryKind::Erase,
-        _ => return Err(failure::invalid("`tombstone` must be DELETE or ERASE")),
-    };
-    match tags {
-        // An erasure by digest would miss whatever is found by the stream's name, such as its schedules.
-        [tag] if marker == SystemEntryKind::Erase && synod_log::query::erased_digests(tag).count() > 1 => {
-            Err(failure::invalid("only a restore may erase `synod.digest.HEX`: erase the stream by its name"))
-        }
-        [tag] if has_only_tags => Entry::tombstone(tag, marker).map_err(failure::invalid),
-        _ => Err(failure::invalid(
-            "a tombstone has exactly one tag, and no payload, headers or type, and no due time",
-        )),
-    }
-}
-
 fn with_condition(append: Append, wanted: v1::Condition, hasher: TermHasher) -> Result<Append> {
     let v1::Condition { fail_if, version, after, retained_only, stream: _, position: _ } = wanted;
     let (after, exact) = (version.unwrap_or(after), version.is_some());
@@ -445,12 +352,12 @@ pub(crate) fn stream_or_query(stream: Option<String>, query: Option<v1::Query>) 
 /// An append to the log with this id, in the core's form. The service resolves its `cancel`, and the `stream` and
 /// `position` of its conditions.
 pub(crate) fn append(
-    request: v1::AppendRequest,
+    AppendView { request, mut entries }: AppendView<'_>,
     hasher: TermHasher,
     log: impl FnOnce() -> Option<ClusterId>,
 ) -> Result<Operation> {
     let v1::AppendRequest {
-        entries,
+        entries: _,
         conditions,
         ack,
         cancel: _,
@@ -475,7 +382,7 @@ pub(crate) fn append(
             value::Identity::Key { key, minted_at: minted_at.map(Index) }
         }
     };
-    let mut append = Append { identity, entries: new_entries(entries)?, preconditions };
+    let mut append = Append { identity, entries: new_entries::convert_all(&mut entries)?, preconditions };
     for wanted in conditions {
         append = with_condition(append, wanted, hasher)?;
     }

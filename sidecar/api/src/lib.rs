@@ -19,6 +19,7 @@ mod log_id;
 pub mod loopback;
 pub mod member;
 mod metric_labels;
+mod new_entries;
 mod position;
 pub mod proxy;
 mod receipts;

@@ -2,26 +2,19 @@
 
 use super::admin::genesis_from_request;
 use super::convert;
+use bytes::Bytes;
 use prost::Message as _;
 use synod_log::query::{TermHasher, TermKey};
 use synod_log::value::{CheckpointOperation, Command, ConsumerOperation, Operation, Origin};
 use synod_log::{Genesis, Incarnation, Index, MemberId, RequestId, Settings};
 use synod_proto::admin::v1::{ChangeSettingsRequest, InitializeRequest};
-use synod_proto::v1;
+use synod_proto::{AppendView, v1};
 
 /// Passes bytes through everything that a client's request passes on its way to the core.
 pub(crate) fn check_request(bytes: &[u8]) {
-    let hasher = TermHasher(TermKey([7; 16]));
-    if let Ok(request) = v1::AppendRequest::decode(bytes)
-        && let Ok(operation) = convert::append(request, hasher, || None)
-    {
-        check_call(operation);
-    }
-    if let Ok(request) = v1::AppendStreamRequest::decode(bytes)
-        && let Some(request) = request.appends.into_iter().next()
-        && let Ok(operation) = convert::append(request, hasher, || None)
-    {
-        check_call(operation);
+    check_append(&Bytes::copy_from_slice(bytes));
+    if let Ok(request) = v1::AppendStreamRequest::decode(bytes) {
+        request.appends.iter().for_each(check_append);
     }
     if let Ok(v1::AdvanceConsumerRequest { name, index }) = v1::AdvanceConsumerRequest::decode(bytes) {
         check_call(Operation::Consumer(ConsumerOperation::Set { name, index: Index(index) }));
@@ -42,6 +35,19 @@ pub(crate) fn check_request(bytes: &[u8]) {
         && genesis.validate().is_ok()
     {
         assert_eq!(Genesis::decode(genesis.encode()).as_ref(), Ok(&genesis));
+    }
+}
+
+/// Checks that an append means the same on a stream, where it is decoded in place, as in a request of its own.
+fn check_append(encoded: &Bytes) {
+    let Ok(mut request) = v1::AppendRequest::decode(encoded.clone()) else {
+        return assert!(AppendView::decode(encoded).is_err(), "only the view accepts {encoded:?}");
+    };
+    let entries = std::mem::take(&mut request.entries);
+    let Ok(view) = AppendView::decode(encoded) else { return };
+    assert_eq!(view, AppendView::new(request, &entries));
+    if let Ok(operation) = convert::append(view, TermHasher(TermKey([7; 16])), || None) {
+        check_call(operation);
     }
 }
 

@@ -62,7 +62,7 @@ impl ErasurePlan {
             let mut operations = Vec::new();
             for tag in tags {
                 let entries = vec![Entry::tombstone(tag, SystemEntryKind::Erase).map_err(Error::local)?];
-                operations.push(Operation::Append(Append { entries, ..Append::plain(Vec::new()) }));
+                operations.push(Operation::Append(Append::of(entries)));
             }
             operations.push(HistoryOperation::Purge.into());
             let mut value = Value::internal_batch(state.highest_ballot(), operations);

@@ -10,7 +10,7 @@ use crate::settings::{Limits, Settings};
 use crate::state_machine::{ApplyError, Context, Reply};
 use crate::types::{Index, SessionId};
 use crate::violation::{Violation, ensure, ensure_le};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
@@ -138,9 +138,16 @@ struct Session {
     /// Sequence number of the session's last command.
     #[n(2)]
     last: u64,
-    /// Commands whose outcomes the client has not yet confirmed.
+    /// The outcomes that the client has not yet confirmed. They are of consecutive commands, which end at `last`.
     #[n(3)]
-    commands: BTreeMap<u64, CachedOutcome>,
+    commands: VecDeque<CachedOutcome>,
+}
+
+impl Session {
+    /// The sequence number of the oldest remembered command, or of the next one if there is none.
+    fn oldest(&self) -> u64 {
+        self.last.saturating_sub(self.commands.len() as u64).saturating_add(1)
+    }
 }
 
 /// A grant's part of the table.
@@ -218,7 +225,7 @@ impl Sessions {
     pub fn drop_one_outcome(&mut self) {
         if let Some(session) = self.open.values_mut().next() {
             session.last = session.last.saturating_sub(1);
-            self.records -= usize::from(session.commands.pop_last().is_some());
+            self.records -= usize::from(session.commands.pop_back().is_some());
         }
     }
 
@@ -250,7 +257,7 @@ impl Sessions {
             self.last_id = id.0;
         }
         let share = context.share.clone();
-        self.insert(id, Session { share, used: context.now, last: 0, commands: BTreeMap::new() });
+        self.insert(id, Session { share, used: context.now, last: 0, commands: VecDeque::new() });
         Ok(id)
     }
 
@@ -300,7 +307,9 @@ impl Sessions {
         if sequence > session.last {
             return Err(IdentityRejected::SequenceGap { expected: session.last + 1 });
         }
-        let found = session.commands.get(&sequence).ok_or(IdentityRejected::SequenceForgotten)?;
+        let position = sequence.checked_sub(session.oldest()).and_then(|position| position.try_into().ok());
+        let found = position.and_then(|position| session.commands.get(position));
+        let found = found.ok_or(IdentityRejected::SequenceForgotten)?;
         if found.digest == digest { Ok(Some(found.outcome)) } else { Err(IdentityRejected::Reused) }
     }
 
@@ -313,15 +322,20 @@ impl Sessions {
             session.used = now;
             self.by_use.insert((now, id));
         }
-        if session.commands.first_key_value().is_none_or(|(oldest, _)| *oldest > acknowledged) {
+        let confirmed = acknowledged.saturating_add(1).saturating_sub(session.oldest());
+        let confirmed = confirmed.min(session.commands.len() as u64) as usize;
+        if confirmed == 0 {
             return;
         }
-        let unacknowledged = session.commands.split_off(&acknowledged.saturating_add(1));
-        self.records -= session.commands.len();
-        if let Some(usage) = session.share.as_ref().and_then(|share| self.by_grant.get_mut(&share.grant)) {
-            usage.outcomes -= session.commands.len();
+        session.commands.drain(..confirmed);
+        // Only outcomes count against the table's limit, so a session must not keep the memory of an earlier burst.
+        if session.commands.capacity() > 4 * (session.commands.len() + 1) {
+            session.commands.shrink_to(2 * (session.commands.len() + 1));
         }
-        session.commands = unacknowledged;
+        self.records -= confirmed;
+        if let Some(usage) = session.share.as_ref().and_then(|share| self.by_grant.get_mut(&share.grant)) {
+            usage.outcomes -= confirmed;
+        }
     }
 
     /// Records the outcome of a command that [`Sessions::lookup`] found new.
@@ -336,13 +350,14 @@ impl Sessions {
         let (used, allowed) = self.occupancy(share, limits);
         let is_full = used >= allowed - allowed / OPEN_RESERVE_DIVISOR;
         let Some(session) = self.open.get_mut(&id) else { return };
+        debug_assert_eq!(sequence, session.last + 1, "the commands of a session are consecutive");
         session.last = sequence;
-        session.commands.insert(sequence, cached);
+        session.commands.push_back(cached);
         self.records += 1;
         // The table stays within its limit whatever the clients do: the session forgets its oldest
         // outcome, and a retry of that command is rejected.
         if (is_full && session.commands.len() > 1) || session.commands.len() > limits::SESSION_WINDOW {
-            session.commands.pop_first();
+            session.commands.pop_front();
             self.records -= 1;
         } else if let Some(usage) =
             session.share.as_ref().and_then(|share| self.by_grant.get_mut(&share.grant))
@@ -357,8 +372,8 @@ impl Sessions {
         for (id, session) in &self.open {
             ensure_le!(PART, session.used, log_time);
             ensure_le!(PART, session.commands.len(), limits::SESSION_WINDOW);
-            for (sequence, cached) in &session.commands {
-                ensure_le!(PART, *sequence, session.last);
+            ensure_le!(PART, session.commands.len() as u64, session.last);
+            for cached in &session.commands {
                 // A retry would be told of entries that the log does not have.
                 if let Outcome::Appended { last, .. } = cached.outcome {
                     ensure_le!(PART, last, last_index);

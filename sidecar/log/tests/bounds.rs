@@ -137,9 +137,9 @@ fn configuration_changes_round_trip_with_any_numbers() {
 #[test]
 fn appends_are_bounded_in_each_field() {
     let append = |identity, expected: Option<u64>, sizes: &[usize]| {
-        let entries = sizes.iter().map(|n| Bytes::from(vec![7; *n]).into()).collect();
+        let entries = sizes.iter().map(|n| Bytes::from(vec![7; *n]).into());
         round_trips_if_valid(Operation::Append(
-            Append { identity, entries, preconditions: None }
+            Append { identity, ..Append::of(entries) }
                 .with_condition(expected.map(Index).map(Condition::at_tail)),
         ))
     };
@@ -179,7 +179,7 @@ fn appends_are_bounded_in_each_field() {
 fn is_entry_accepted(headers: BTreeMap<String, String>, payload: usize) -> Result<bool, HeaderError> {
     let entry = Entry::new(vec![7; payload].into(), &headers)?;
     assert_eq!(entry.headers(), headers);
-    let append = Append { entries: vec![Bytes::from("plain").into(), entry], ..Append::plain(Vec::new()) };
+    let append = Append::of([Bytes::from("plain").into(), entry]);
     let fenced = Operation::FencedAppend { fence: Slot(0), append: append.clone() };
     let taken = round_trips_if_valid(Operation::Append(append));
     assert_eq!(round_trips_if_valid(fenced), taken);

@@ -60,7 +60,7 @@ fn operation() -> impl Strategy<Value = Operation> {
     let append = || {
         let entries = prop::collection::vec(entry(), 1..6);
         (identity(), prop::option::of(any::<u64>()), entries).prop_map(|(identity, expected, entries)| {
-            Append { identity, entries, preconditions: None }
+            Append { identity, ..Append::of(entries) }
                 .with_condition(expected.map(Index).map(Condition::at_tail))
         })
     };
@@ -136,11 +136,15 @@ fn compact_batch() -> impl Strategy<Value = Value> {
     let session = (1..3_u64, number(), number()).prop_map(|(session, sequence, acknowledged)| {
         Identity::Session { session: SessionId(session), sequence, acknowledged }
     });
-    let append = (prop_oneof![session, identity()], entry()).prop_map(|(identity, entry)| Append {
-        identity,
-        entries: vec![entry],
-        ..Append::plain(Vec::new())
-    });
+    let entries = prop::collection::vec(entry(), 1..3);
+    let append =
+        (prop_oneof![session, identity()], entries, 0..4_u8).prop_map(|(identity, entries, grant)| {
+            let mut append = Append { identity, ..Append::of(entries) };
+            if grant > 1 {
+                append.set_grant(&format!("grant-{grant}").into());
+            }
+            append
+        });
     let operation = prop_oneof![3 => append.prop_map(Operation::Append), 1 => operation()];
     let command = (1..3_u64, 1..3_u64, number(), operation).prop_map(|(m, i, r, operation)| Command {
         origin: Origin { member: MemberId(m), incarnation: Incarnation(i), request: RequestId(r) },
@@ -245,7 +249,7 @@ fn genesis_round_trips_and_is_bounded() {
 
 /// docs: design/performance.md, "Compact batches". These bytes are on disks: they must not change.
 #[test]
-fn append_in_a_run_takes_five_bytes_more_than_its_payload() {
+fn append_in_a_run_takes_six_bytes_more_than_its_payload() {
     let command = |number: u64| {
         let identity = Identity::Session { session: SessionId(9), sequence: 500 + number, acknowledged: 400 };
         let origin =
@@ -260,6 +264,42 @@ fn append_in_a_run_takes_five_bytes_more_than_its_payload() {
         Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, time, commands }
     };
     let (one, two) = (batch(1).encode(), batch(2).encode());
-    assert_eq!(two[..10], [0x84, 2, 0x82, 0, 0, 0x82, 0, 0, 7, 2]);
-    assert_eq!(two[one.len()..], [7, 1, 2, 0, 3, b'a', b'b', b'c']);
+    assert_eq!(two.len() - one.len(), 6 + 3);
+    assert_eq!(two[..11], [0x84, 2, 0x82, 0, 0, 0x82, 0, 0, 7, 2, 0]);
+    assert_eq!(two[11..22], [0, 3, b'a', b'b', b'c', 0, 3, b'a', b'b', b'c', 2]);
+    assert_eq!(two[two.len() - 4..], [7, 1, 2, 0]);
+}
+
+#[test]
+fn composed_entry_equals_one_that_is_built_in_steps() {
+    let long = "é".repeat(200);
+    for headers in [&[][..], &[("a", "")], &[("a", &long[..]), ("b", "2")]] {
+        for (event_type, tags) in [("", &[][..]), ("paid", &[]), ("", &["a:1"]), ("paid", &["a:1", "b"])] {
+            let map = headers.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+            let owned = Vec::from_iter(tags.iter().map(|tag| (*tag).to_owned()));
+            let expected = Entry::new("x".into(), &map).unwrap().with_tags(event_type, &owned).unwrap();
+            assert_eq!(expected.headers(), map);
+            assert_eq!(Entry::compose("x".into(), headers, event_type, tags), Ok(expected));
+        }
+    }
+}
+
+/// A retry has another trace span, or none.
+#[test]
+fn digest_ignores_only_the_trace_header() {
+    let long = "x".repeat(300);
+    let digest = |headers: &[(&str, &str)], tags: &[&str]| {
+        let mut headers = headers.to_vec();
+        headers.sort_unstable();
+        Append::of([Entry::compose("x".into(), &headers, "", tags).unwrap()]).digest()
+    };
+    let mut digests = Vec::new();
+    for tags in [&[][..], &["a:1"]] {
+        for others in [&[][..], &[("a", "1")], &[("z", "1")], &[("a", &long[..]), ("z", "traceparent")]] {
+            let traced = [others, &[("traceparent", "00-1-2-01")]].concat();
+            assert_eq!(digest(&traced, tags), digest(others, tags));
+            digests.push(digest(others, tags));
+        }
+    }
+    assert_eq!(std::collections::BTreeSet::from_iter(&digests).len(), digests.len());
 }

@@ -95,9 +95,9 @@ fn operations() -> Vec<Operation> {
     ];
     let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
     let headed = Entry::new(Bytes::from_static(b"headed"), &headers).expect("within its bounds");
-    let headed = Append { entries: vec![entries[0].clone(), headed], ..Append::plain(Vec::new()) };
+    let headed = Append::of([entries[0].clone(), headed]);
     let append = |identity, tail: Option<Index>| {
-        let append = Append { identity, entries: entries.clone(), preconditions: None };
+        let append = Append { identity, ..Append::of(entries.clone()) };
         Operation::Append(append.with_condition(tail.map(Condition::at_tail)))
     };
     let key = Bytes::from_static(b"a key");
@@ -136,7 +136,7 @@ fn operations() -> Vec<Operation> {
         Operation::Consumer(ConsumerOperation::Seek { name: "reader".into(), index: Index(1) }),
         Operation::FencedAppend { fence: Slot(2), append: headed.clone() },
         Operation::Append(headed),
-        Operation::Append(Append { entries: vec![tombstone], ..Append::plain(Vec::new()) }),
+        Operation::Append(Append::of([tombstone])),
         HistoryOperation::SetPolicy(Policy { rules: vec![rule], ..Policy::default() }).into(),
         HistoryOperation::Purge.into(),
         HistoryOperation::Begin(Work::Rewrite(range)).into(),
@@ -223,7 +223,7 @@ fn requests() -> Vec<Seed> {
         ..Default::default()
     };
     let headed = v1::AppendRequest { entries: vec![new], ..append.clone() };
-    let stream = v1::AppendStreamRequest { request_id: 1, appends: vec![append.clone()], timeout_ms: 100 };
+    let stream = v1::AppendStreamRequest::new(1, 100, [append.clone()]);
     let settings = v1::Settings {
         version: 1,
         election: Some(v1::Election { heartbeat_ms: 100, timeout_ms: 1_000 }),

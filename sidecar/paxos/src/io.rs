@@ -310,7 +310,7 @@ pub struct Applied {
     pub time: Option<Time>,
     /// The application entries that the slot added to the log.
     pub entries: Vec<Entry>,
-    /// Positions, in the batch, of commands whose entries were not added because they were rejected or duplicates.
+    /// The entries of rejected and duplicate appends: their positions among those of the batch, ascending from 0.
     pub skipped: Vec<u32>,
 }
 

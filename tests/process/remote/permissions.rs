@@ -202,11 +202,7 @@ async fn remote_client_is_never_the_leader() {
     for (token, request) in [(&app, fenced), (&secured.token("writer"), conditional)] {
         let denied = failure(log.append(with_token(token, request.clone())).await);
         assert_eq!((denied.reason(), denied.outcome()), (Reason::PermissionDenied, Outcome::NotAppended));
-        let streamed = tokio_stream::iter([AppendStreamRequest {
-            request_id: 1,
-            appends: vec![request],
-            timeout_ms: 0,
-        }]);
+        let streamed = tokio_stream::iter([AppendStreamRequest::new(1, 0, [request])]);
         let response =
             log.append_stream(with_token(token, streamed)).await.unwrap().get_mut().message().await;
         assert_eq!(response.unwrap().unwrap().outcomes[0].failure, Some(denied));

@@ -29,7 +29,7 @@ async fn send(
     group: Vec<AppendRequest>,
     timeout_ms: u32,
 ) -> AppendStreamResponse {
-    let request = AppendStreamRequest { request_id: 1, timeout_ms, appends: group };
+    let request = AppendStreamRequest::new(1, timeout_ms, group);
     let mut responses = log.append_stream(tokio_stream::iter([request])).await.unwrap().into_inner();
     responses.message().await.unwrap().unwrap()
 }

@@ -100,10 +100,7 @@ fn erasure_is_listed_by_earlier_restores_until_it_expires_from_a_merged_object()
     let mut log = Log::new(1);
     log.append(&[1], "a secret");
     let entries = vec![Entry::tombstone("user:1", SystemEntryKind::Erase).unwrap()];
-    log.batch(vec![
-        Operation::Append(Append { entries, ..Append::plain(Vec::new()) }),
-        HistoryOperation::Purge.into(),
-    ]);
+    log.batch(vec![Operation::Append(Append::of(entries)), HistoryOperation::Purge.into()]);
     follow_up(&mut log);
     (0..2).for_each(|_| append_and_seal(&mut log));
     let bucket = Bucket::new(&log);

@@ -60,11 +60,7 @@ pub(super) fn encode(request_id: u64, appends: Vec<Outgoing>, now: Instant) -> A
     let deadline = appends.iter().map(|append| append.deadline).min().unwrap_or(now);
     let left = deadline.saturating_duration_since(now);
     let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
-    AppendStreamRequest {
-        request_id,
-        timeout_ms,
-        appends: appends.into_iter().map(|append| append.request).collect(),
-    }
+    AppendStreamRequest::new(request_id, timeout_ms, appends.into_iter().map(|append| append.request))
 }
 
 /// Returns the results of the `count` appends of a message.

@@ -51,7 +51,7 @@ pub(super) async fn repeat(
 async fn erase_again(handle: &Handle, tag: String, index: Index, deadline: Instant) -> Option<()> {
     let entries = vec![Entry::tombstone(&tag, SystemEntryKind::Erase).ok()?];
     let query = Query::new(vec![QueryItem { types: Vec::new(), tags: vec![tag] }]).ok()?;
-    let append = Append { entries, ..Append::plain(Vec::new()) }
+    let append = Append::of(entries)
         .with_condition(Some(Condition::new(&query, index, handle.hasher())))
         .with_names(query);
     handle.propose_and_wait(Operation::Append(append), Some(deadline)).await.ok().map(drop)

@@ -219,7 +219,8 @@ impl Gate for ClientGate {
             })?;
         principal.count_request();
         request.extensions.insert(*rule);
-        request.extensions.insert(Remote { principal, draining: self.draining.subscribe() });
+        let (draining, own_session) = (self.draining.subscribe(), Default::default());
+        request.extensions.insert(Remote { principal, draining, own_session });
         Ok(())
     }
 

@@ -124,8 +124,8 @@ impl RequestGenerator {
             },
             _ => Identity::Key { key: self.name().into(), minted_at: self.optional_number().map(Index) },
         };
-        let entries = (0..self.byte() % 5).map(|_| self.entry()).collect();
-        Append { identity, entries, preconditions: None }
+        let entries = Vec::from_iter((0..self.byte() % 5).map(|_| self.entry()));
+        Append { identity, ..Append::of(entries) }
             .with_condition(self.optional_number().map(Index).map(Condition::at_tail))
     }
 

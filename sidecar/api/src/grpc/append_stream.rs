@@ -209,7 +209,7 @@ impl StreamWorker {
             return self.fail(id, failure::rejected(Reason::Invalid.of(Resource::Request), message)).await;
         }
         let (appends, operations) =
-            match self.adapter.service.prepare_group(&self.context, &self.handle, group).await {
+            match self.adapter.service.prepare_group(&self.context, &self.handle, &group).await {
                 Ok(prepared) => prepared,
                 Err(failure) => return self.fail(id, *failure).await,
             };

@@ -3,6 +3,7 @@
 
 use crate::convert;
 use sha2::{Digest, Sha256};
+use std::sync::OnceLock;
 use std::time::Duration;
 use synod_log::{SessionId, limits};
 use synod_member::failure::{self, Result};
@@ -10,7 +11,8 @@ use synod_net::access::{Categories, Permission, Principal, token_expired};
 use synod_net::runtime::clock;
 use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::new_entry::Due;
-use synod_proto::v1::{AppendRequest, Failure, NewEntry, Query, QueryItem, Reason, Resource, Tombstone};
+use synod_proto::v1::{AppendRequest, Failure, Query, QueryItem, Reason, Resource, Tombstone};
+use synod_proto::{AppendView, EntryView};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -25,14 +27,16 @@ pub(crate) struct Remote {
     pub(crate) principal: Principal,
     /// Why its connection drains, once it does.
     pub(crate) draining: watch::Receiver<Option<Failure>>,
+    /// The first session that was found to be the grant's. The appends of a stream have one, which is then hashed only once.
+    pub(crate) own_session: OnceLock<SessionId>,
 }
 
 /// Whether this is the request with which an SDK uses up the sequence number of a rejected append. Its condition can never hold,
 /// so it appends nothing. If a grant could deny it, all later appends of the session would wait for that number.
-fn is_filler(request: &AppendRequest) -> bool {
+fn is_filler(AppendView { request, entries }: &AppendView<'_>) -> bool {
     matches!(request.identity, Some(Identity::Session(_)))
+        && entries[..] == [EntryView::default()]
         && request.conditions == [synod_proto::v1::Condition::last_index_is(u64::MAX)]
-        && request.entries == [Default::default()]
 }
 
 impl Remote {
@@ -70,7 +74,9 @@ impl Remote {
     }
 
     /// Authorizes an append, and replaces its idempotency key by the one that the log stores.
-    pub(super) fn scope_append(&self, request: &mut AppendRequest) -> Result<()> {
+    pub(super) fn scope_append(&self, append: &mut AppendView<'_>) -> Result<()> {
+        let is_filler = is_filler(append);
+        let AppendView { request, entries } = append;
         // Each append of a stream is checked on its own.
         self.principal.require("append", Some(Permission::Append))?;
         if let Some(ack) = &request.ack {
@@ -80,8 +86,8 @@ impl Remote {
             self.check_use("lock", Permission::Lock, &lock.name)?;
         }
         request.required_queues.iter().try_for_each(|name| self.check_prefix("queue", name))?;
-        if !is_filler(request) {
-            self.scope_content(request)?;
+        if !is_filler {
+            self.scope_content(request, entries)?;
         }
         if request.fence.is_some() {
             return Err(self
@@ -100,9 +106,9 @@ impl Remote {
     }
 
     /// Authorizes the entries of an append, and narrows its conditions.
-    fn scope_content(&self, request: &mut AppendRequest) -> Result<()> {
-        self.check_entries(&request.entries)?;
-        self.check_delays(&request.entries)?;
+    fn scope_content(&self, request: &mut AppendRequest, entries: &[EntryView<'_>]) -> Result<()> {
+        self.check_entries(entries)?;
+        self.check_delays(entries)?;
         for condition in &mut request.conditions {
             // A condition is a question about the content of the log.
             self.principal.require("conditional append", Some(Permission::Read))?;
@@ -119,11 +125,10 @@ impl Remote {
         self.hash("key", key).to_vec().into()
     }
 
-    /// Retention keeps an entry until it is due, so the limit of the grant's hold applies to delays
-    /// (docs: design/time.md, "Timers").
-    fn check_delays(&self, entries: &[NewEntry]) -> Result<()> {
+    /// Retention keeps an entry until it is due, so the limit of the grant's hold applies to delays (docs: decisions/0171).
+    fn check_delays(&self, entries: &[EntryView<'_>]) -> Result<()> {
         let Some(limit) = self.principal.grant.quota.retention_hold() else { return Ok(()) };
-        let delay = |entry: &NewEntry| match entry.due.as_ref()? {
+        let delay = |entry: &EntryView<'_>| match entry.due.as_ref()? {
             Due::Delay(delay) => synod_proto::span(delay),
             Due::DueTime(time) => {
                 synod_proto::micros(time)?.checked_sub(clock::wall_time().0).map(Duration::from_micros)
@@ -140,12 +145,12 @@ impl Remote {
         Err(self.principal.deny("append", &why))
     }
 
-    pub(super) fn check_entries(&self, entries: &[NewEntry]) -> Result<()> {
-        if entries.iter().any(|entry| entry.tombstone() != Tombstone::Unspecified) {
+    pub(super) fn check_entries(&self, entries: &[EntryView<'_>]) -> Result<()> {
+        if entries.iter().any(|entry| entry.tombstone != i32::from(Tombstone::Unspecified)) {
             self.principal.require("delete", Some(Permission::Delete))?;
         }
         let categories = &self.principal.grant.categories;
-        if entries.iter().all(|entry| categories.may_append(entry.tags.iter().map(String::as_str))) {
+        if entries.iter().all(|entry| categories.may_append(entry.tags.iter().copied())) {
             return Ok(());
         }
         let why = "may append only entries that have tags, all of them in the grant's `categories.append`";
@@ -199,11 +204,11 @@ impl Remote {
 
     fn hash(&self, domain: &str, data: &[u8]) -> [u8; 32] {
         // Neither a domain nor a grant's name contains a slash.
-        Sha256::new()
-            .chain_update(format!("{domain}/{}/", self.principal.grant.name))
-            .chain_update(data)
-            .finalize()
-            .into()
+        let mut hash = Sha256::new();
+        for part in [domain, "/", &self.principal.grant.name, "/"] {
+            hash.update(part);
+        }
+        hash.chain_update(data).finalize().into()
     }
 
     /// The id of a session of this grant, from random bits. The id itself names its owner, so that every member can check it,
@@ -216,7 +221,11 @@ impl Remote {
 
     /// Fails if another grant or a local client opened the session. The error does not reveal whether it exists.
     pub(super) fn check_session(&self, session: SessionId) -> Result<()> {
+        if self.own_session.get() == Some(&session) {
+            return Ok(());
+        }
         if self.session_id(session.0) == session {
+            self.own_session.get_or_init(|| session);
             return Ok(());
         }
         Err(failure::rejected(

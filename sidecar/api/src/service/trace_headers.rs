@@ -1,6 +1,6 @@
 //! Carries traces with the entries, from the appender to the readers (docs: reference/tracing.md).
 
-use synod_log::value::{Append, Entry, Operation, TRACE};
+use synod_log::value::{Append, Operation, TRACE};
 use synod_log::{Settings, limits};
 use synod_net::spans::{self, Trace};
 use synod_proto::v1::SubscribeResponse;
@@ -35,7 +35,7 @@ fn with(append: Append, Trace(trace): &Trace, settings: &Settings) -> Append {
         let traced = entry.clone().with_headers(&all).ok();
         traced.filter(|traced| traced.size() <= settings.limits.entry_bytes as usize)
     });
-    let traced: Option<Vec<Entry>> = traced.collect();
+    let traced: Option<_> = traced.collect();
     match traced.map(|entries| Append { entries, ..append.clone() }) {
         Some(traced)
             if headers <= limits::REQUEST_HEADERS
@@ -64,11 +64,12 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
     use std::collections::BTreeMap;
+    use synod_log::value::Entry;
 
     const SAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
     fn found(entry: Entry, trace: &str, settings: &Settings) -> Option<String> {
-        let append = Append { entries: vec![entry], ..Append::plain(Vec::new()) };
+        let append = Append::of([entry]);
         let injected = inject(Operation::Append(append), Some(&Trace(trace.to_owned())), Some(settings));
         injected.as_append().unwrap().entries[0].headers().remove(TRACE)
     }

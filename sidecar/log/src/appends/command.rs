@@ -15,7 +15,11 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::Xxh3Default;
+
+/// The entries of an append. Most appends have one, which needs no allocation.
+pub type Entries = SmallVec<[Entry; 1]>;
 
 /// Entries that share a slot and get consecutive indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,7 +27,7 @@ pub struct Append {
     /// How duplicates of this command are detected.
     pub identity: Identity,
     /// At least one entry.
-    pub entries: Vec<Entry>,
+    pub entries: Entries,
     /// A condition, an acknowledgement or the check of an indexed key, if it has any.
     pub preconditions: Option<Box<Preconditions>>,
 }
@@ -31,8 +35,12 @@ pub struct Append {
 impl Append {
     /// Returns an append without an identity, condition or headers.
     pub fn plain(payloads: Vec<Bytes>) -> Append {
-        let entries = payloads.into_iter().map(Entry::from).collect();
-        Append { identity: Identity::None, entries, preconditions: None }
+        Append::of(payloads.into_iter().map(Entry::from))
+    }
+
+    /// Returns an append of these entries, without an identity or a condition.
+    pub fn of(entries: impl IntoIterator<Item = Entry>) -> Append {
+        Append { identity: Identity::None, entries: entries.into_iter().collect(), preconditions: None }
     }
 
     /// Returns this append with the condition, if there is one.
@@ -139,13 +147,17 @@ impl Append {
             hash.update(&(entry.payload.len() as u64).to_le_bytes());
             hash.update(&entry.payload);
         }
-        let compared = || self.entries.iter().map(Entry::comparable_fields);
-        if compared().any(|fields| !fields.is_empty()) {
+        let compared_bytes = |entry: &Entry| {
+            let mut bytes = 0;
+            entry.for_each_comparable_part(|part| bytes += part.len() as u64);
+            bytes
+        };
+        if self.entries.iter().any(|entry| compared_bytes(entry) > 0) {
             // No payload has this length.
             hash.update(&u64::MAX.to_le_bytes());
-            for fields in compared() {
-                hash.update(&(fields.len() as u64).to_le_bytes());
-                hash.update(fields.bytes());
+            for entry in &self.entries {
+                hash.update(&compared_bytes(entry).to_le_bytes());
+                entry.for_each_comparable_part(|part| hash.update(part));
             }
         }
         if let Some(preconditions) = &self.preconditions

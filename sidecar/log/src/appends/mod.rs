@@ -18,7 +18,7 @@ mod keys;
 mod preconditions;
 mod resolve;
 
-pub use command::Append;
+pub use command::{Append, Entries};
 pub use conflicts::ConflictWindow;
 pub(crate) use conflicts::Undecided;
 pub use keys::IndexedKeys;

@@ -1,103 +1,51 @@
-//! The encoding of an append. It is written by hand, because appends are the hot path and their payloads must not be copied. The
-//! parts that few appends have are derived.
+//! The encoding of an append without its entries, which are in an [`EntryList`](super::EntryList). It is written by hand,
+//! because appends are the hot path. The parts that few appends have are derived.
 
 use super::primitives::{DecodeError, Reader, Writer};
-use crate::appends::{Append, Condition, FurtherCondition, IndexCheck, Preconditions};
-use crate::entry::Entry;
+use crate::appends::{Condition, FurtherCondition, IndexCheck, Preconditions};
 use crate::limits;
-use crate::owner::GrantName;
 use crate::query::{Query, QueryItem, TermHash};
 use crate::sessions::Identity;
 use crate::types::{Index, SessionId};
-use alloc::boxed::Box;
 use alloc::vec::Vec;
 
-// The flags in the first byte of an encoded append.
-const WITH_SESSION: u8 = 1;
-const WITH_KEY: u8 = 2;
-const MINTED_AT: u8 = 4;
-const WITH_FIELDS: u8 = 8;
-const WITH_PRECONDITIONS: u8 = 16;
-const WITH_GRANT: u8 = 32;
+// The kind of an identity.
+const NO_IDENTITY: u8 = 0;
+const SESSION: u8 = 1;
+const KEY: u8 = 2;
 
-impl Append {
-    pub(crate) fn write(&self, w: &mut Writer) {
-        let identity = match &self.identity {
-            Identity::None => 0,
-            Identity::Session { .. } => WITH_SESSION,
-            Identity::Key { minted_at, .. } => WITH_KEY | if minted_at.is_some() { MINTED_AT } else { 0 },
-        };
-        let with_fields = self.has_fields();
-        let preconditions = if self.preconditions.is_some() { WITH_PRECONDITIONS } else { 0 };
-        let grant = if self.grant().is_some() { WITH_GRANT } else { 0 };
-        w.u8(identity | preconditions | grant | if with_fields { WITH_FIELDS } else { 0 });
-        if let Some(grant) = self.grant() {
-            w.short_bytes(grant.as_bytes());
-        }
-        if let Some(preconditions) = &self.preconditions {
-            preconditions.write(w);
-        }
-        match &self.identity {
-            Identity::None => {}
+impl Identity {
+    pub(super) fn write(&self, w: &mut Writer) {
+        match self {
+            Identity::None => w.u8(NO_IDENTITY),
             Identity::Session { session, sequence, acknowledged } => {
+                w.u8(SESSION);
                 w.u64(session.0);
-                w.u64(*sequence);
-                w.u64(*acknowledged);
+                w.varint(*sequence);
+                w.varint(*acknowledged);
             }
             Identity::Key { key, minted_at } => {
-                w.bytes(key);
-                if let Some(index) = minted_at {
-                    w.u64(index.0);
-                }
-            }
-        }
-        w.length(self.entries.len());
-        for entry in &self.entries {
-            w.bytes(&entry.payload);
-            if with_fields {
-                entry.fields().write(w);
+                w.u8(KEY);
+                w.short_bytes(key);
+                w.option(*minted_at, |w, index| w.varint(index.0));
             }
         }
     }
 
-    pub(crate) fn read(r: &mut Reader) -> Result<Append, DecodeError> {
-        let flags = r.u8()?;
-        let unknown = || DecodeError::Unknown { what: "append flags", found: u64::from(flags) };
-        let grant = if flags & WITH_GRANT != 0 { Some(read_grant_name(r)?) } else { None };
-        let preconditions =
-            if flags & WITH_PRECONDITIONS != 0 { Some(Box::new(Preconditions::read(r)?)) } else { None };
-        let with_fields = flags & WITH_FIELDS != 0;
-        let identity = match flags & !(WITH_FIELDS | WITH_GRANT | WITH_PRECONDITIONS) {
-            0 => Identity::None,
-            WITH_SESSION => {
-                Identity::Session { session: SessionId(r.u64()?), sequence: r.u64()?, acknowledged: r.u64()? }
-            }
-            WITH_KEY => Identity::Key { key: r.bytes("key", limits::KEY_BYTES)?, minted_at: None },
-            other if other == WITH_KEY | MINTED_AT => {
-                let key = r.bytes("key", limits::KEY_BYTES)?;
-                Identity::Key { key, minted_at: Some(Index(r.u64()?)) }
-            }
-            _ => return Err(unknown()),
-        };
-        let count = r.length("entries", limits::BATCH_ENTRIES, 4)?;
-        let mut entries = Vec::with_capacity(count);
-        for _ in 0..count {
-            entries.push(Entry::read(r, with_fields)?);
-        }
-        Entry::link(&mut entries);
-        let mut append = Append { identity, entries, preconditions };
-        if let Some(grant) = &grant {
-            append.set_grant(grant);
-        }
-        // Each append has only one valid encoding.
-        if append.has_fields() == with_fields { Ok(append) } else { Err(unknown()) }
-    }
-}
-
-fn read_grant_name(r: &mut Reader) -> Result<GrantName, DecodeError> {
-    match r.short_text("grant", limits::GRANT_NAME_BYTES)? {
-        name if name.is_empty() => Err(DecodeError::OutOfBounds { what: "grant", found: 0 }),
-        name => Ok(name.into()),
+    pub(super) fn read(r: &mut Reader) -> Result<Identity, DecodeError> {
+        Ok(match r.u8()? {
+            NO_IDENTITY => Identity::None,
+            SESSION => Identity::Session {
+                session: SessionId(r.u64()?),
+                sequence: r.varint()?,
+                acknowledged: r.varint()?,
+            },
+            KEY => Identity::Key {
+                key: r.short_bytes("key", limits::KEY_BYTES)?,
+                minted_at: r.option(|r| r.varint().map(Index))?,
+            },
+            found => return Err(DecodeError::Unknown { what: "identity", found: found.into() }),
+        })
     }
 }
 

@@ -1,67 +1,58 @@
-//! The compact encoding of a batch's commands (docs: design/performance.md, "Compact batches").
+//! The encoding of the commands of a batch, and of a forwarded command (docs: decisions/0138).
 //!
-//! Consecutive commands mostly come from one member and one session, and append one entry. Each command begins with a
-//! byte of flags that says what it shares with those before it; numbers are then stored as differences. The flags follow
-//! from the commands, so a batch has only one valid encoding.
+//! ```text
+//!   list of all entries | number of commands | command | command | ...
+//! ```
+//! Consecutive commands mostly come from one member and one session. Each command begins with a byte of flags that says what
+//! it shares with those before it; numbers are then stored as differences. The flags follow from the commands, so a batch has
+//! only one valid encoding.
 
+use super::entry_list::{AppendEntries, EntryList};
 use super::primitives::{DecodeError, Reader, Writer};
-use crate::appends::Append;
-use crate::entry::Entry;
+use crate::appends::{Append, Preconditions};
 use crate::limits;
-use crate::owner::Owner;
 use crate::sessions::Identity;
 use crate::state_machine::{Command, Operation, Origin};
 use crate::types::{Incarnation, MemberId, RequestId, SessionId};
-use alloc::vec;
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
 /// The origin has the member and the incarnation of the previous command.
 const SAME_MEMBER: u8 = 1;
-/// The operation appends one payload and has nothing else, except the grant of the last append and perhaps
-/// [`SAME_SESSION`].
-const PAYLOAD_ONLY: u8 = 2;
-/// That append belongs to the session of the last append that had one.
+/// The operation is [`Operation::Append`]. Any other is derived.
+const APPEND: u8 = 2;
+/// The command's append belongs to the session of the last append that had one.
 const SAME_SESSION: u8 = 4;
+/// The command's append has preconditions.
+const WITH_PRECONDITIONS: u8 = 8;
 
-/// The smallest encoded command, in bytes: flags, a request id and an empty payload.
+/// The smallest encoded command, in bytes: flags, a request id and an identity.
 const MIN_COMMAND_BYTES: usize = 3;
-/// The derived encoding of [`Operation::Append`], which the hot path recognizes without the decoder.
-const APPEND: [u8; 2] = [0x81, 0];
 
 /// What the earlier commands of a batch have named.
 #[derive(Default)]
 struct DeltaState {
     origin: Option<Origin>,
-    grant: Owner,
     /// A session, its sequence number, and the acknowledged one.
     session: Option<(SessionId, u64, u64)>,
 }
 
 impl DeltaState {
     fn flags(&self, Command { origin, operation }: &Command) -> u8 {
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let is_same_member = self
             .origin
             .is_some_and(|last| (last.member, last.incarnation) == (origin.member, origin.incarnation));
-        let shape = match operation {
-            Operation::Append(append @ Append { preconditions: None, .. })
-                if append.entries.len() == 1
-                    && !append.has_fields()
-                    && append.grant() == self.grant.as_ref() =>
-            {
-                match append.identity {
-                    Identity::None => PAYLOAD_ONLY,
-                    Identity::Session { session, .. }
-                        if self.session.is_some_and(|last| last.0 == session) =>
-                    {
-                        PAYLOAD_ONLY | SAME_SESSION
-                    }
-                    _ => 0,
-                }
-            }
-            _ => 0,
-        };
-        shape | if is_same_member { SAME_MEMBER } else { 0 }
+        let Some(append) = operation.as_append() else { return flag(is_same_member, SAME_MEMBER) };
+        let is_same_session = matches!(
+            (&append.identity, self.session),
+            (Identity::Session { session, .. }, Some((last, ..))) if *session == last
+        );
+        flag(is_same_member, SAME_MEMBER)
+            | flag(matches!(operation, Operation::Append(_)), APPEND)
+            | flag(is_same_session, SAME_SESSION)
+            | flag(append.preconditions.is_some(), WITH_PRECONDITIONS)
     }
 
     fn record(&mut self, command: &Command) {
@@ -69,9 +60,6 @@ impl DeltaState {
         let Some(append) = command.operation.as_append() else { return };
         if let Identity::Session { session, sequence, acknowledged } = append.identity {
             self.session = Some((session, sequence, acknowledged));
-        }
-        if append.grant() != self.grant.as_ref() {
-            self.grant = append.grant().cloned();
         }
     }
 
@@ -82,40 +70,46 @@ impl DeltaState {
             Some(last) => write_difference(last.request.0, command.origin.request.0, w),
             None => command.origin.write(w),
         }
-        let Some(append) = command.operation.as_append().filter(|_| flags & PAYLOAD_ONLY != 0) else {
-            return command.operation.write(w);
-        };
-        if let (Identity::Session { sequence, acknowledged, .. }, Some(last)) =
-            (&append.identity, self.session)
-        {
-            write_difference(last.1, *sequence, w);
-            write_difference(last.2, *acknowledged, w);
+        if flags & APPEND == 0 {
+            w.derived(&command.operation);
         }
-        w.short_bytes(&append.entries[0].payload);
+        let Some(append) = command.operation.as_append() else { return };
+        match (&append.identity, self.session) {
+            (Identity::Session { sequence, acknowledged, .. }, Some(last)) if flags & SAME_SESSION != 0 => {
+                write_difference(last.1, *sequence, w);
+                write_difference(last.2, *acknowledged, w);
+            }
+            (identity, _) => identity.write(w),
+        }
+        if let Some(preconditions) = &append.preconditions {
+            preconditions.write(w);
+        }
     }
 
-    fn read(&self, r: &mut Reader) -> Result<Command, DecodeError> {
+    fn read(&self, r: &mut Reader, entries: &mut AppendEntries) -> Result<Command, DecodeError> {
         let flags = r.u8()?;
         let origin = match self.origin.filter(|_| flags & SAME_MEMBER != 0) {
             Some(last) => Origin { request: RequestId(read_difference(last.request.0, r)?), ..last },
             None => Origin::read(r)?,
         };
-        let operation = if flags & PAYLOAD_ONLY == 0 {
-            Operation::read(r)?
-        } else {
-            let identity = match self.session.filter(|_| flags & SAME_SESSION != 0) {
+        let mut operation =
+            if flags & APPEND != 0 { Operation::Append(Append::default()) } else { read_derived(r)? };
+        if let Some(append) = operation.as_append_mut() {
+            append.identity = match self.session.filter(|_| flags & SAME_SESSION != 0) {
                 Some((session, sequence, acknowledged)) => Identity::Session {
                     session,
                     sequence: read_difference(sequence, r)?,
                     acknowledged: read_difference(acknowledged, r)?,
                 },
-                None => Identity::None,
+                None => Identity::read(r)?,
             };
-            let mut entry = Entry::from(r.short_bytes("entry", limits::ENTRY_BYTES)?);
-            entry.grant.clone_from(&self.grant);
-            Operation::Append(Append { identity, entries: vec![entry], preconditions: None })
-        };
-        let command = Command { origin, operation }.within_bounds()?;
+            if flags & WITH_PRECONDITIONS != 0 {
+                append.preconditions = Some(Box::new(Preconditions::read(r)?));
+            }
+            append.entries = entries.next_append()?;
+        }
+        operation.check_readable().map_err(DecodeError::malformed)?;
+        let command = Command { origin, operation };
         match self.flags(&command) == flags {
             true => Ok(command),
             false => Err(DecodeError::Unknown { what: "command flags", found: u64::from(flags) }),
@@ -123,7 +117,18 @@ impl DeltaState {
     }
 }
 
+fn read_derived(r: &mut Reader) -> Result<Operation, DecodeError> {
+    let operation = r.derived()?;
+    match &operation {
+        Operation::TestOnly if !cfg!(debug_assertions) => return Err(DecodeError::UnknownField),
+        Operation::ChangeSettings { settings, .. } => crate::settings::check_decoded(settings)?,
+        _ => {}
+    }
+    Ok(operation)
+}
+
 pub(crate) fn write(commands: &[Command], w: &mut Writer) {
+    EntryList::write(commands.iter().filter_map(|command| command.operation.as_append()), w);
     w.varint(commands.len() as u64);
     let mut deltas = DeltaState::default();
     for command in commands {
@@ -133,13 +138,15 @@ pub(crate) fn write(commands: &[Command], w: &mut Writer) {
 }
 
 pub(crate) fn read(r: &mut Reader) -> Result<Vec<Command>, DecodeError> {
+    let mut entries = AppendEntries::take(r)?;
     let count = r.short_length("commands", limits::BATCH_ENTRIES, MIN_COMMAND_BYTES)?;
     let (mut deltas, mut commands) = (DeltaState::default(), Vec::with_capacity(count));
     for _ in 0..count {
-        let command = deltas.read(r)?;
+        let command = deltas.read(r, &mut entries)?;
         deltas.record(&command);
         commands.push(command);
     }
+    entries.end()?;
     Ok(commands)
 }
 
@@ -160,11 +167,11 @@ impl Command {
         Command::decode(self.encode()).is_ok_and(|read| read == *self)
     }
 
-    /// Encodes the command alone, as it is forwarded.
+    /// Encodes the command alone, as it is forwarded: like the first command of a batch, after the list of its entries.
     pub fn encode(&self) -> Bytes {
         let mut w = Writer::with_capacity(self.encoded_bytes());
-        self.origin.write(&mut w);
-        self.operation.write(&mut w);
+        EntryList::write(self.operation.as_append().into_iter(), &mut w);
+        DeltaState::default().write(self, &mut w);
         w.finish()
     }
 
@@ -174,16 +181,11 @@ impl Command {
     /// Returns an error if the bytes are not a command within its bounds.
     pub fn decode(bytes: Bytes) -> Result<Command, DecodeError> {
         let mut r = Reader::new(bytes);
-        let command =
-            Command { origin: Origin::read(&mut r)?, operation: Operation::read(&mut r)? }.within_bounds()?;
+        let mut entries = AppendEntries::take(&mut r)?;
+        let command = DeltaState::default().read(&mut r, &mut entries)?;
+        entries.end()?;
         r.end()?;
         Ok(command)
-    }
-
-    /// Returns a decoded command if it is within the bounds of the decoder.
-    fn within_bounds(self) -> Result<Command, DecodeError> {
-        self.operation.check_readable().map_err(DecodeError::malformed)?;
-        Ok(self)
     }
 }
 
@@ -200,33 +202,5 @@ impl Origin {
             incarnation: Incarnation(r.u64()?),
             request: RequestId(r.u64()?),
         })
-    }
-}
-
-impl Operation {
-    fn write(&self, w: &mut Writer) {
-        match self {
-            Operation::Append(_) => w.array(&APPEND),
-            _ => w.derived(self),
-        }
-        if let Some(append) = self.as_append() {
-            append.write(w);
-        }
-    }
-
-    fn read(r: &mut Reader) -> Result<Operation, DecodeError> {
-        if r.skip_prefix(&APPEND) {
-            return Append::read(r).map(Operation::Append);
-        }
-        let mut operation: Operation = r.derived()?;
-        if let Some(append) = operation.as_append_mut() {
-            *append = Append::read(r)?;
-        }
-        match &operation {
-            Operation::TestOnly if !cfg!(debug_assertions) => return Err(DecodeError::UnknownField),
-            Operation::ChangeSettings { settings, .. } => crate::settings::check_decoded(settings)?,
-            _ => {}
-        }
-        Ok(operation)
     }
 }

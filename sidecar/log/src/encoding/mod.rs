@@ -11,9 +11,12 @@
 
 mod append;
 pub(crate) mod batch;
+mod entry_list;
 mod primitives;
 
+pub use entry_list::EntryList;
 pub use primitives::{DecodeError, Reader, Writer};
+pub(crate) use primitives::{short_bytes_len, split_short_bytes};
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};

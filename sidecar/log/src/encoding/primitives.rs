@@ -53,6 +53,30 @@ impl DecodeError {
     }
 }
 
+/// Splits a [`Reader::varint`] of at most 28 bits from the front; `None` if there is no valid one.
+#[inline]
+pub(crate) fn split_short_number(bytes: &[u8]) -> Option<(usize, &[u8])> {
+    if let [number @ ..0x80, rest @ ..] = bytes {
+        return Some((usize::from(*number), rest));
+    }
+    let (digits, rest) = bytes.split_at(bytes.iter().take(4).position(|byte| *byte < 0x80)? + 1);
+    // Only the shortest encoding is valid.
+    digits.last().filter(|highest| **highest > 0)?;
+    Some((digits.iter().rev().fold(0, |number, digit| number << 7 | usize::from(digit & 0x7f)), rest))
+}
+
+/// Splits the output of [`Writer::short_bytes`] from the front, and returns its content and the rest.
+#[inline]
+pub(crate) fn split_short_bytes(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let (length, rest) = split_short_number(bytes)?;
+    rest.split_at_checked(length)
+}
+
+/// The number of bytes that [`Writer::short_bytes`] writes for a content of this length.
+pub(crate) fn short_bytes_len(length: usize) -> usize {
+    length.max(1).ilog2() as usize / 7 + 1 + length
+}
+
 /// Decodes shared bytes. Slices of them are shared, not copied.
 #[derive(Debug)]
 pub struct Reader {
@@ -74,6 +98,21 @@ impl Reader {
 
     pub(crate) fn remaining(&self) -> &[u8] {
         &self.bytes
+    }
+
+    /// Takes the next `length` bytes.
+    #[inline]
+    pub(crate) fn take(&mut self, length: usize) -> Result<Bytes, DecodeError> {
+        self.ensure_remaining(length)?;
+        Ok(self.bytes.split_to(length))
+    }
+
+    /// Passes over the next `length` bytes.
+    #[inline]
+    pub(crate) fn skip(&mut self, length: usize) -> Result<(), DecodeError> {
+        self.ensure_remaining(length)?;
+        self.bytes.advance(length);
+        Ok(())
     }
 
     /// Consumes these bytes if they come next, and returns whether they did.
@@ -285,12 +324,19 @@ impl Writer {
     }
 
     /// Writes a number in the shortest encoding that [`Reader::varint`] reads.
-    pub fn varint(&mut self, mut n: u64) {
+    #[inline]
+    pub fn varint(&mut self, n: u64) {
+        Writer::for_each_varint_byte(n, |byte| self.u8(byte));
+    }
+
+    /// Visits the bytes that [`Writer::varint`] writes.
+    #[inline]
+    pub(crate) fn for_each_varint_byte(mut n: u64, mut visit: impl FnMut(u8)) {
         while n > 0x7f {
-            self.u8(n as u8 | 0x80);
+            visit(n as u8 | 0x80);
             n >>= 7;
         }
-        self.u8(n as u8);
+        visit(n as u8);
     }
 
     /// Writes 0 or 1.

@@ -4,7 +4,7 @@
 //! limits and when content is compared, except those of an idempotency key, and of a trace in comparisons.
 
 use super::LAST_TAG;
-use crate::encoding::{DecodeError, Reader, Writer};
+use crate::encoding::{DecodeError, Writer, short_bytes_len, split_short_bytes};
 use bytes::Bytes;
 
 /// Fields in ascending order of their tags; may be empty.
@@ -23,18 +23,38 @@ const fn bit(tag: u8) -> u16 {
 /// The first field's tag and bytes, and the rest; `None` if there is no valid one.
 #[inline]
 fn split_field(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let (tag, length, rest) = match bytes {
-        [tag, length @ ..0x80, rest @ ..] => (*tag, usize::from(*length), rest),
-        [tag, rest @ ..] => {
-            let (digits, rest) = rest.split_at(rest.iter().take(4).position(|byte| *byte < 0x80)? + 1);
-            // Only the shortest encoding of a length is valid.
-            digits.last().filter(|highest| **highest > 0)?;
-            (*tag, digits.iter().rev().fold(0, |length, digit| length << 7 | usize::from(digit & 0x7f)), rest)
-        }
-        [] => return None,
-    };
-    let (field, rest) = rest.split_at_checked(length)?;
-    Some((tag, field, rest))
+    let (tag, rest) = bytes.split_first()?;
+    let (field, rest) = split_short_bytes(rest)?;
+    Some((*tag, field, rest))
+}
+
+/// Encodes fields, in ascending order of their tags.
+pub(super) struct FieldWriter {
+    encoded: Writer,
+    present: u16,
+}
+
+impl FieldWriter {
+    /// Returns a writer for fields of these lengths, of which 0 stands for no field. The capacity is exact, so that `Bytes`
+    /// takes the buffer without another allocation.
+    pub(super) fn for_lengths(lengths: &[usize]) -> FieldWriter {
+        let capacity =
+            lengths.iter().filter(|length| **length > 0).map(|length| 1 + short_bytes_len(*length));
+        FieldWriter { encoded: Writer::with_capacity(capacity.sum()), present: 0 }
+    }
+
+    /// Begins a field. The caller must write exactly `length` bytes.
+    pub(super) fn begin(&mut self, tag: u8, length: usize) -> &mut Writer {
+        debug_assert!(self.present < bit(tag), "tags ascend");
+        self.present |= bit(tag);
+        self.encoded.u8(tag);
+        self.encoded.varint(length as u64);
+        &mut self.encoded
+    }
+
+    pub(super) fn finish(self) -> Fields {
+        Fields { encoded: self.encoded.finish(), present: self.present }
+    }
 }
 
 impl Fields {
@@ -43,13 +63,9 @@ impl Fields {
 
     /// Encodes fields that are in ascending order, and take about `capacity` bytes.
     pub(super) fn encode<'a>(fields: impl Iterator<Item = (u8, &'a [u8])>, capacity: usize) -> Fields {
-        let (mut w, mut present) = (Writer::with_capacity(capacity), 0);
-        fields.for_each(|(tag, bytes)| {
-            present |= bit(tag);
-            w.u8(tag);
-            w.short_bytes(bytes);
-        });
-        Fields { encoded: w.finish(), present }
+        let mut w = FieldWriter { encoded: Writer::with_capacity(capacity), present: 0 };
+        fields.for_each(|(tag, bytes)| w.begin(tag, bytes.len()).array(bytes));
+        w.finish()
     }
 
     /// Returns a copy that shares no buffer with these fields.
@@ -113,15 +129,7 @@ impl Fields {
         Fields::encode(before.chain(bytes.map(|bytes| (tag, bytes))).chain(after), capacity)
     }
 
-    pub(crate) fn write(&self, w: &mut Writer) {
-        w.short_bytes(&self.encoded);
-    }
-
-    /// Decodes fields of at most `bound` bytes. Tags must be ascending, without duplicates.
-    pub(super) fn read(r: &mut Reader, bound: usize) -> Result<Fields, DecodeError> {
-        Fields::decode(r.short_bytes("optional fields", bound)?)
-    }
-
+    /// Decodes fields. Tags must be ascending, without duplicates.
     pub(super) fn decode(bytes: Bytes) -> Result<Fields, DecodeError> {
         let (mut rest, mut last, mut present) = (&bytes[..], 0, 0);
         while !rest.is_empty() {

@@ -1,23 +1,22 @@
 //! An entry: its payload, and optionally headers, a type and tags.
 
 mod fields;
+mod headers;
 mod jobs;
 mod markers;
 mod tags;
 
+pub use headers::HeaderError;
 pub use jobs::JobPosition;
 pub use markers::SystemEntryKind;
 pub use tags::KeyRecord;
 
-use crate::encoding::{DecodeError, Decoded, Encoded, Reader, Writer};
-use crate::limits;
+use crate::encoding::{DecodeError, Decoded, Encoded};
 use crate::owner::Owner;
+use crate::terms::QueryError;
 use crate::types::{Index, Time};
-use alloc::borrow::Cow;
-use alloc::collections::BTreeMap;
-use alloc::string::String;
 use bytes::Bytes;
-use fields::Fields;
+use fields::{FieldWriter, Fields};
 use minicbor::bytes::ByteSlice;
 use minicbor::encode::Write;
 use minicbor::{Decode, Decoder, Encode, Encoder};
@@ -81,103 +80,65 @@ pub struct LogEntry {
     pub entry: Entry,
 }
 
-/// Why headers are rejected.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HeaderError {
-    /// There are too many headers.
-    #[error("an entry has at most {} headers, not {found}", limits::HEADERS)]
-    TooMany {
-        /// Their number.
-        found: usize,
-    },
-    /// The name of a header is invalid.
-    #[error(
-        "the name of a header has 1 to {} visible ASCII characters, without spaces: {name:?} has not",
-        limits::HEADER_NAME_BYTES
-    )]
-    Name {
-        /// The name, or its beginning.
-        name: String,
-    },
-    /// The value of a header is too long.
-    #[error(
-        "the value of a header has at most {} bytes: that of {name:?} has {bytes}",
-        limits::HEADER_VALUE_BYTES
-    )]
-    Value {
-        /// The header's name.
-        name: String,
-        /// The length of its value, in bytes.
-        bytes: usize,
-    },
-}
-
 impl From<Bytes> for Entry {
     fn from(payload: Bytes) -> Entry {
         Entry { payload, grant: None, following: 0, fields: Fields::NONE }
     }
 }
 
+/// Why the optional fields of a new entry are rejected.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum FieldError {
+    /// A header is invalid.
+    #[error(transparent)]
+    Header(#[from] HeaderError),
+    /// The type or a tag is invalid.
+    #[error(transparent)]
+    Name(#[from] QueryError),
+}
+
 impl Entry {
-    /// Returns an entry with headers, given as pairs of name and value.
+    /// Returns an entry whose fields are encoded into one buffer. `event_type` is empty for none.
     ///
     /// # Errors
     /// Returns the first bound that is exceeded.
-    pub fn new(payload: Bytes, headers: &BTreeMap<String, String>) -> Result<Entry, HeaderError> {
-        Entry::from(payload).with_headers(headers)
-    }
-
-    /// Returns the entry with these headers instead of its own, unless there are none.
     ///
-    /// # Errors
-    /// Returns the first bound that is exceeded.
-    pub fn with_headers(self, headers: &BTreeMap<String, String>) -> Result<Entry, HeaderError> {
-        if headers.is_empty() {
-            return Ok(self);
+    /// # Panics
+    /// In a debug build, unless the names of `headers` and the `tags` are strictly ascending.
+    pub fn compose(
+        payload: Bytes,
+        headers: &[(&str, &str)],
+        event_type: &str,
+        tags: &[&str],
+    ) -> Result<Entry, FieldError> {
+        let header_bytes = headers::check(headers)?;
+        let tag_bytes = tags::check(event_type, tags)?;
+        debug_assert!(headers.is_sorted_by(|one, next| one.0 < next.0));
+        debug_assert!(tags.is_sorted_by(|one, next| one < next));
+        let mut fields = FieldWriter::for_lengths(&[header_bytes, event_type.len(), tag_bytes]);
+        if !headers.is_empty() {
+            headers::write(headers, fields.begin(HEADERS, header_bytes));
         }
-        if headers.len() > limits::HEADERS {
-            return Err(HeaderError::TooMany { found: headers.len() });
+        if !event_type.is_empty() {
+            fields.begin(TYPE, event_type.len()).array(event_type.as_bytes());
         }
-        for (name, value) in headers {
-            if !is_valid_header_name(name) {
-                let name = name.chars().take(limits::HEADER_NAME_BYTES).collect();
-                return Err(HeaderError::Name { name });
-            }
-            if value.len() > limits::HEADER_VALUE_BYTES {
-                return Err(HeaderError::Value { name: name.clone(), bytes: value.len() });
-            }
+        if !tags.is_empty() {
+            tags::write(tags, fields.begin(TAGS, tag_bytes));
         }
-        Ok(Entry { fields: self.fields.with(HEADERS, Some(&encode_headers(headers))), ..self })
+        Ok(Entry { payload, grant: None, following: 0, fields: fields.finish() })
     }
 
-    /// The optional fields that count when content is compared: all but the trace span, and what members have added.
-    pub(crate) fn comparable_fields(&self) -> Cow<'_, Fields> {
-        let may_have_trace =
-            |headers: &[u8]| headers.windows(TRACE.len()).any(|part| part == TRACE.as_bytes());
-        if self.fields.has_only(&[HEADERS, TYPE, TAGS])
-            && !self.fields.find(HEADERS).is_some_and(may_have_trace)
-        {
-            return Cow::Borrowed(&self.fields);
+    /// Visits, in parts, the encoding of the fields that count when content is compared: all but the trace span, and what
+    /// members have added.
+    pub(crate) fn for_each_comparable_part(&self, visit: impl FnMut(&[u8])) {
+        if self.fields.has_only(&[HEADERS, TYPE, TAGS]) {
+            return headers::visit_without_trace(&self.fields, visit);
         }
-        let mut fields = match self.fields.find(KEY) {
-            Some(_) => self.fields.with(KEY, None),
-            None => self.fields.clone(),
-        };
-        if self.has_due() || self.fields.find(WITHDRAWN).is_some() {
+        let mut fields = self.fields.with(KEY, None);
+        if self.has_due() || self.fields.has(WITHDRAWN) {
             fields = fields.with(DUE, self.requested_due().as_deref()).with(WITHDRAWN, None);
         }
-        let mut headers = self.headers();
-        if headers.remove(TRACE).is_none() {
-            return Cow::Owned(fields);
-        }
-        let headers = (!headers.is_empty()).then(|| encode_headers(&headers));
-        Cow::Owned(fields.with(HEADERS, headers.as_deref()))
-    }
-
-    /// The entry's headers, by name.
-    pub fn headers(&self) -> BTreeMap<String, String> {
-        // They were checked when they were decoded.
-        self.fields.get(HEADERS).and_then(|bytes| read_headers(bytes).ok()).unwrap_or_default()
+        headers::visit_without_trace(&fields, visit);
     }
 
     /// Size that counts against the entry limit, in bytes: the payload and the encoded optional fields, without the
@@ -227,10 +188,6 @@ impl Entry {
         self.fields.find(HEADERS).is_some()
     }
 
-    pub(crate) fn fields(&self) -> &Fields {
-        &self.fields
-    }
-
     /// The encoded optional fields, for [`Entry::from_parts`].
     pub fn encoded_fields(&self) -> &[u8] {
         self.fields.bytes()
@@ -247,56 +204,14 @@ impl Entry {
         Entry { payload, grant, following: 0, fields: Fields::decode(fields)? }.checked()
     }
 
-    #[inline]
-    pub(crate) fn read(r: &mut Reader, with_fields: bool) -> Result<Entry, DecodeError> {
-        let payload = r.bytes("entry", limits::ENTRY_BYTES)?;
-        if with_fields { Entry::read_fields(r, payload) } else { Ok(payload.into()) }
-    }
-
-    fn read_fields(r: &mut Reader, payload: Bytes) -> Result<Entry, DecodeError> {
-        Entry { payload, grant: None, following: 0, fields: Fields::read(r, limits::ENTRY_BYTES)? }.checked()
-    }
-
     fn checked(self) -> Result<Entry, DecodeError> {
-        if let Some(bytes) = self.fields.get(HEADERS) {
-            read_headers(bytes)?;
+        if let Some(encoded) = self.fields.find(HEADERS) {
+            headers::check_encoded(encoded)?;
         }
         self.check_indexed_fields()?;
         self.check_marker()?;
         self.check_job_fields()?;
         Ok(self)
-    }
-}
-
-/// Whether `name` is a valid header name.
-fn is_valid_header_name(name: &str) -> bool {
-    (1..=limits::HEADER_NAME_BYTES).contains(&name.len()) && name.bytes().all(|byte| byte.is_ascii_graphic())
-}
-
-fn encode_headers(headers: &BTreeMap<String, String>) -> Bytes {
-    let mut w = Writer::default();
-    for (name, value) in headers {
-        w.short_bytes(name.as_bytes());
-        w.short_bytes(value.as_bytes());
-    }
-    w.finish()
-}
-
-/// Decodes headers. Each set has only one valid encoding: ordered by name, without duplicates.
-fn read_headers(bytes: Bytes) -> Result<BTreeMap<String, String>, DecodeError> {
-    let mut r = Reader::new(bytes);
-    let mut headers = BTreeMap::new();
-    while !r.is_at_end() {
-        let name = r.short_text("header's name", limits::HEADER_NAME_BYTES)?;
-        let is_ascending = headers.last_key_value().is_none_or(|(last, _)| name > *last);
-        if !is_valid_header_name(&name) || !is_ascending || headers.len() == limits::HEADERS {
-            return Err(DecodeError::OutOfBounds { what: "header", found: headers.len() as u64 });
-        }
-        headers.insert(name, r.short_text("header's value", limits::HEADER_VALUE_BYTES)?);
-    }
-    match headers.is_empty() {
-        true => Err(DecodeError::OutOfBounds { what: "headers", found: 0 }),
-        false => Ok(headers),
     }
 }
 

@@ -1,10 +1,9 @@
 //! The indexed fields of an entry: its type, its tags, and the idempotency key of its request.
 
-use super::{Entry, Fields, HEADERS, KEY, REDACTED_STREAM, TAGS, TYPE};
+use super::{Entry, HEADERS, KEY, REDACTED_STREAM, TAGS, TYPE};
 use crate::encoding::{DecodeError, Writer};
 use crate::terms::{QueryError, TermHash, TermHasher};
 use crate::{limits, terms};
-use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -40,18 +39,30 @@ fn split_tags(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Validates and encodes tags that are in ascending order.
-fn encode_tags<'a>(tags: impl Iterator<Item = &'a String> + Clone) -> Result<Vec<u8>, QueryError> {
-    let mut encoded = Vec::with_capacity(tags.clone().map(|tag| 1 + tag.len()).sum());
+/// Validates a type, empty for none, and tags. Returns the length of the encoded tags.
+pub(super) fn check(event_type: &str, tags: &[&str]) -> Result<usize, QueryError> {
+    if !event_type.is_empty() {
+        terms::check_name("type", event_type)?;
+    }
+    if tags.len() > limits::TAGS {
+        return Err(QueryError::TooManyTags { found: tags.len() });
+    }
     for tag in tags {
         terms::check_name("tag", tag)?;
         if terms::wildcard_category(tag).is_some() {
-            return Err(QueryError::Wildcard { tag: tag.clone() });
+            return Err(QueryError::Wildcard { tag: (*tag).into() });
         }
-        encoded.extend(u8::try_from(tag.len()));
-        encoded.extend_from_slice(tag.as_bytes());
     }
-    Ok(encoded)
+    Ok(tags.iter().map(|tag| 1 + tag.len()).sum())
+}
+
+/// Encodes valid tags that are strictly ascending.
+pub(super) fn write(tags: &[&str], w: &mut Writer) {
+    const { assert!(limits::TAG_BYTES <= u8::MAX as usize) };
+    for tag in tags {
+        w.u8(tag.len() as u8);
+        w.array(tag.as_bytes());
+    }
 }
 
 fn is_name(name: &[u8]) -> bool {
@@ -76,24 +87,15 @@ impl Entry {
     /// # Errors
     /// Returns the first bound that is exceeded.
     pub fn with_tags(mut self, event_type: &str, tags: &[String]) -> Result<Entry, QueryError> {
-        if !event_type.is_empty() {
-            terms::check_name("type", event_type)?;
-        }
-        if tags.len() > limits::TAGS {
-            return Err(QueryError::TooManyTags { found: tags.len() });
-        }
-        let encoded = if tags.is_sorted_by(|one, next| one < next) {
-            encode_tags(tags.iter())?
-        } else {
-            encode_tags(BTreeSet::from_iter(tags).iter().copied())?
-        };
-        let new = [(TYPE, event_type.as_bytes()), (TAGS, &encoded)]
-            .into_iter()
-            .filter(|(_, bytes)| !bytes.is_empty());
-        if self.has_fields() {
-            new.for_each(|(tag, bytes)| self.fields = self.fields.with(tag, Some(bytes)));
-        } else {
-            self.fields = Fields::encode(new.clone(), new.map(|(_, bytes)| 2 + bytes.len()).sum());
+        let mut tags = Vec::from_iter(tags.iter().map(String::as_str));
+        let mut encoded = Writer::with_capacity(check(event_type, &tags)?);
+        tags.sort_unstable();
+        tags.dedup();
+        write(&tags, &mut encoded);
+        for (tag, bytes) in [(TYPE, event_type.as_bytes()), (TAGS, &encoded.finish())] {
+            if !bytes.is_empty() {
+                self.fields = self.fields.with(tag, Some(bytes));
+            }
         }
         Ok(self)
     }

@@ -20,7 +20,7 @@ pub(crate) fn with_markers(step: FollowUp, entries: Vec<Entry>) -> Operation {
     if entries.is_empty() {
         return HistoryOperation::FollowUp(step).into();
     }
-    Operation::Markers { step: step.into(), append: Append { entries, ..Append::plain(Vec::new()) } }
+    Operation::Markers { step: step.into(), append: Append::of(entries) }
 }
 
 /// Streams to examine, each with the position of its entry, ascending; and the position up to which these are all.

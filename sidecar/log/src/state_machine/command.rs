@@ -32,7 +32,7 @@ pub struct Command {
     pub operation: Operation,
 }
 
-/// The operation of a command. Its outcome is decided when it is applied. An [`Append`] in it is encoded after it.
+/// The operation of a command. Its outcome is decided when it is applied. An [`Append`] in it is encoded separately.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
 pub enum Operation {

@@ -8,7 +8,6 @@ use crate::appends::{Append, Stub};
 use crate::entry::Entry;
 use crate::sessions::{Identity, Outcome, SessionOperation};
 use crate::types::{Index, Slot};
-use alloc::vec;
 
 /// No client pipelines so far ahead of the applied state, in sequence numbers or indexes.
 const MAX_PIPELINED: u64 = 1 << 16;
@@ -54,7 +53,7 @@ impl SystemState {
         }
         let digest = append.digest();
         append.preconditions.get_or_insert_default().stub = Some(Stub::Rejected { digest });
-        append.entries = vec![entry];
+        append.entries = [entry].into();
     }
 
     fn will_add_nothing(&self, append: &Append, fence: Option<Slot>, is_next: bool) -> bool {

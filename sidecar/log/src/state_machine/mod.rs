@@ -63,6 +63,8 @@ use value::{Entry, Value};
 
 /// Approximate disk space of a slot beside its value, in bytes.
 pub const SLOT_OVERHEAD_BYTES: u64 = 64;
+/// What the outcome of an append adds to the input of the hash chain, in bytes.
+const APPEND_OUTCOME_BYTES: usize = 18;
 
 /// The state after every slot up to `applied`. Each field is described at its getter, and
 /// [`SystemState::check_invariants`] says how the fields relate.
@@ -195,7 +197,7 @@ pub enum Effect {
         time: Option<Time>,
         /// The added entries.
         entries: Vec<Entry>,
-        /// Positions in the batch, from 0, of commands whose entries were not added.
+        /// The entries that were not added: their positions among those of the batch, ascending from 0.
         skipped: Vec<u32>,
         /// One outcome for each command.
         commands: Vec<CommandOutcome>,
@@ -411,13 +413,16 @@ impl SystemState {
         inject!(LeaseByWallClock, now = Duration::from_micros(self.entry_time.0));
         self.queues.expire(now);
         let first = self.last_index.next();
-        let (mut entries, mut skipped, mut command_outcomes) =
-            (Vec::new(), Vec::new(), Vec::with_capacity(commands.len()));
-        for (position, Command { origin, operation }) in (0..).zip(commands) {
-            let (is_append, before) = (operation.as_append().is_some(), entries.len());
+        let mut entries = Vec::with_capacity(commands.iter().map(Command::entry_count).sum());
+        let (mut skipped, mut command_outcomes) = (Vec::new(), Vec::with_capacity(commands.len()));
+        outcomes.buffer().reserve(commands.len() * APPEND_OUTCOME_BYTES);
+        for command in commands {
+            let (count, before) = (command.entry_count(), entries.len());
+            let Command { origin, operation } = command;
             let result = operation.apply(self, None, &mut entries);
-            if is_append && entries.len() == before {
-                skipped.push(position);
+            // An append is atomic: it adds all of its entries, or none.
+            if entries.len() == before {
+                skipped.extend(((before + skipped.len()) as u32..).take(count));
             }
             outcome::write_for_chain(&result, outcomes);
             command_outcomes.push(CommandOutcome { origin, result });

@@ -2,17 +2,19 @@
 
 pub use super::command::{Command, Operation};
 pub use super::outcome::{CommandError, Origin};
-pub use crate::appends::{Append, Condition, FurtherCondition, IndexCheck, JobCheck, Preconditions, Stub};
+pub use crate::appends::{
+    Append, Condition, Entries, FurtherCondition, IndexCheck, JobCheck, Preconditions, Stub,
+};
 pub use crate::backup::{ArchiveOperation, DemotionOperation};
 pub use crate::checkpoints::{Checkpoint, CheckpointOperation};
 pub use crate::consumers::ConsumerOperation;
-pub use crate::entry::{Entry, HeaderError, KeyRecord, LogEntry, SystemEntryKind, TRACE};
+pub use crate::entry::{Entry, FieldError, HeaderError, KeyRecord, LogEntry, SystemEntryKind, TRACE};
 pub use crate::grants::GrantOperation;
 pub use crate::history::HistoryOperation;
 pub use crate::sessions::{Identity, SessionOperation};
 pub use crate::timers::ClockOperation;
 
-use crate::encoding::{DecodeError, Reader, Writer, batch};
+use crate::encoding::{DecodeError, EntryList, Reader, Writer, batch};
 use crate::limits;
 use crate::membership::{Change, ConfigurationEntry};
 use crate::terms::TermKey;
@@ -168,23 +170,47 @@ impl Value {
     }
 }
 
-/// Returns the entries that a batch added to the log: all but those of the commands in `skipped`, which are
-/// positions in the batch (see [`super::Effect::Batch`]). Other values add none.
+/// The beginning of an encoded batch, before its first entry: all that is needed to read any one of its entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BatchHead {
+    /// The time of the entries.
+    pub time: Option<Time>,
+    /// Decodes the entries.
+    pub entries: EntryList,
+    /// The length of the head, in bytes.
+    pub length: usize,
+}
+
+impl BatchHead {
+    /// Decodes the head of a value, whose other bytes may be missing. Returns `None` if the value is no batch.
+    ///
+    /// # Errors
+    /// Returns an error if the bytes do not begin like a value.
+    pub fn decode(value: &Bytes) -> Result<Option<BatchHead>, DecodeError> {
+        let mut r = Reader::new(value.clone());
+        let head: Value = r.derived()?;
+        head.check_bounds()?;
+        let Value::Batch { time, .. } = head else { return Ok(None) };
+        let entries = EntryList::read_head(&mut r)?;
+        Ok(Some(BatchHead { time, entries, length: value.len() - r.remaining().len() }))
+    }
+}
+
+/// Returns the entries that a batch added to the log: all but those in `skipped`, which are ascending positions among the
+/// batch's entries (see [`super::Effect::Batch`]). Other values add none. The commands are not decoded.
 ///
 /// # Errors
-/// Returns an error if the bytes are not a value.
+/// Returns an error if the bytes do not begin like a value, or if an entry is invalid.
 pub fn entries_added(value: Bytes, skipped: &[u32]) -> Result<Vec<LogEntry>, DecodeError> {
-    let value = Value::decode(value)?;
-    let time = value.time();
-    let Value::Batch { commands, .. } = value else { return Ok(Vec::new()) };
-    let mut entries = Vec::new();
-    for (position, command) in (0..).zip(commands) {
-        if let Operation::Append(append)
-        | Operation::FencedAppend { append, .. }
-        | Operation::Markers { append, .. } = command.operation
-            && !skipped.contains(&position)
-        {
-            entries.extend(append.entries.into_iter().map(|entry| LogEntry { time, entry }));
+    let Some(BatchHead { time, entries: list, length }) = BatchHead::decode(&value)? else {
+        return Ok(Vec::new());
+    };
+    let mut r = Reader::new(value.slice(length..));
+    let (mut entries, mut skipped) = (Vec::with_capacity(list.count()), skipped.iter().peekable());
+    for position in (0..).take(list.count()) {
+        let entry = list.read_entry(&mut r)?;
+        if skipped.next_if_eq(&&position).is_none() {
+            entries.push(LogEntry { time, entry });
         }
     }
     Ok(entries)

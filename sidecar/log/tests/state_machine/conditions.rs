@@ -14,7 +14,7 @@ pub(super) fn query(tags: &[&str]) -> Query {
 pub(super) fn tagged(tags: &[&str]) -> Append {
     let tags: Vec<String> = tags.iter().map(|tag| (*tag).into()).collect();
     Append {
-        entries: vec![Entry::from(Bytes::new()).with_tags("", &tags).unwrap()],
+        entries: [Entry::from(Bytes::new()).with_tags("", &tags).unwrap()].into(),
         ..Append::plain(Vec::new())
     }
 }

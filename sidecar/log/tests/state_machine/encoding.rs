@@ -66,8 +66,9 @@ fn unknown_field_in_any_part_of_a_snapshot_is_an_error() {
 }
 
 fn decode_operation(bytes: &[u8]) -> Result<Operation, DecodeError> {
-    let origin = [0; 24];
-    Ok(Command::decode([&origin, bytes].concat().into())?.operation)
+    // An empty list of entries, no flags, and an origin.
+    let head = [0; 2 + 1 + 24];
+    Ok(Command::decode([&head, bytes].concat().into())?.operation)
 }
 
 #[test]
@@ -88,13 +89,6 @@ fn unknown_field_or_variant_of_a_command_is_an_error() {
 fn unknown_field_of_an_entry_is_an_error() {
     let entry = Entry::from_parts(Bytes::new(), Bytes::from_static(&[200, 0]), None);
     assert_eq!(entry, Err(DecodeError::Unknown { what: "field of an entry", found: 200 }));
-}
-
-#[test]
-fn shortcut_for_appends_equals_their_derived_encoding() {
-    let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
-    let command = Command { origin, operation: append(Identity::None, None, "a") };
-    assert!(command.encode()[24..].starts_with(&encode(&command.operation)));
 }
 
 #[test]

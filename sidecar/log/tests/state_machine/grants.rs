@@ -138,7 +138,7 @@ fn hold_on_a_due_timer_runs_and_is_reported() {
     change_settings(&mut state, |settings| settings.retention.entries = Some(1));
     command(&mut state, of("a", queue("a/jobs".into()))).0.unwrap();
     let entries = vec![tagged(&["job"]).entries.remove(0).with_due(Due::At(Time(1)))];
-    let mut timer = Operation::Append(Append { entries, ..tagged(&[]) });
+    let mut timer = Operation::Append(Append::of(entries));
     timer.resolve_times(ClockReading { reached: Time(0), delay_start: Time(0) });
     command(&mut state, timer).0.unwrap();
     assert!(!trim_all(&mut state));

@@ -32,9 +32,7 @@ fn timeline_underestimates_an_age_by_at_most_a_quarter() {
 fn pending_deletions_start_a_purge_and_are_bounded_without_growing_the_state() {
     let mut state = state(Limits::default());
     let entries = vec![Entry::tombstone("user:1", SystemEntryKind::Erase).unwrap(); limits::BATCH_ENTRIES];
-    let value =
-        Value::internal_batch(BALLOT, [Operation::Append(Append { entries, ..Append::plain(Vec::new()) })])
-            .encode();
+    let value = Value::internal_batch(BALLOT, [Operation::Append(Append::of(entries))]).encode();
     let mut sizes = Vec::new();
     let error = loop {
         let Ok(Effect::Batch { mut commands, .. }) = state.apply(state.applied().next(), &value) else {

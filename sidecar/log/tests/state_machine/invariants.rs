@@ -59,8 +59,7 @@ pub(super) fn populated() -> SystemState {
     let checkpoint = Checkpoint { index: Index(1), length: 1, digest: Digest([2; 32]) };
     let operations = [
         append(session_identity(session, 1), None, "a"),
-        Operation::Append(Append { entries: vec![tombstone], ..Append::plain(Vec::new()) })
-            .with_grant(Some(share.clone())),
+        Operation::Append(Append::of([tombstone])).with_grant(Some(share.clone())),
         Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(1) }),
         Operation::Checkpoint(CheckpointOperation::Save { name: "replica".into(), checkpoint }),
         Operation::Grants(GrantOperation::SetHoldLimits([(share.grant, Duration::from_secs(60))].into())),

@@ -234,8 +234,7 @@ fn retry_of_a_delayed_append_is_a_duplicate() {
     let identity = session_identity(open(&mut state), 1);
     let mut attempt = |seconds, now: Option<u64>| {
         let entries = vec![Entry::default().with_due(Due::After(Duration::from_secs(seconds)))];
-        let mut operation =
-            Operation::Append(Append { identity: identity.clone(), entries, preconditions: None });
+        let mut operation = Operation::Append(Append { identity: identity.clone(), ..Append::of(entries) });
         if let Some(now) = now.map(Time) {
             operation.resolve_times(ClockReading { reached: now, delay_start: now });
         }

@@ -159,7 +159,7 @@ fn other_headers_are_other_content() {
     let with = |header: Option<&str>| {
         let headers = header.iter().map(|value| ("a".to_owned(), (*value).to_owned())).collect();
         let entries = vec![Entry::new("x".into(), &headers).unwrap()];
-        Operation::Append(Append { identity: session_identity(session, 1), entries, preconditions: None })
+        Operation::Append(Append { identity: session_identity(session, 1), ..Append::of(entries) })
     };
     assert_eq!(command(&mut state, with(Some("1"))), (appended_at(1, false), 1));
     assert_eq!(command(&mut state, with(Some("1"))), (appended_at(1, true), 0));
@@ -177,11 +177,7 @@ fn trace_header_is_ignored_in_duplicate_detection() {
     let with = |sequence, headers: &[(&str, &str)]| {
         let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let entries = vec![Entry::new("x".into(), &headers).unwrap()];
-        Operation::Append(Append {
-            identity: session_identity(session, sequence),
-            entries,
-            preconditions: None,
-        })
+        Operation::Append(Append { identity: session_identity(session, sequence), ..Append::of(entries) })
     };
     assert_eq!(command(&mut state, with(1, &[("traceparent", "1")])), (appended_at(1, false), 1));
     for same in [&[][..], &[("traceparent", "2")]] {

@@ -31,7 +31,7 @@ fn every_term_of_a_name_depends_on_the_key() {
         Entry::default().with_tags("a", &["a".into(), "a:1".into()]).unwrap(),
         Entry::tombstone("b:1", SystemEntryKind::Erase).unwrap(),
     ];
-    let mut append = Append { identity: key_identity("a", None), entries, preconditions: None };
+    let mut append = Append { identity: key_identity("a", None), ..Append::of(entries) };
     append.index_key();
     let mut terms = Vec::new();
     for hasher in [TERM_KEY, OTHER_KEY].map(TermHasher) {
@@ -48,12 +48,7 @@ fn grant_at_its_share_of_deletions_starts_a_purge_that_frees_it() {
     let delete = |state: &mut SystemState, grant: &str, count| {
         let entries = vec![Entry::tombstone("t:1", SystemEntryKind::Delete).unwrap(); count];
         let share = Share { grant: grant.to_owned().into(), percent: 1 };
-        command(
-            state,
-            Operation::Append(Append { entries, ..Append::plain(Vec::new()) }).with_grant(Some(share)),
-        )
-        .0
-        .map(drop)
+        command(state, Operation::Append(Append::of(entries)).with_grant(Some(share))).0.map(drop)
     };
     let outcomes = [(); 3].map(|()| delete(&mut state, "greedy", limits::BATCH_ENTRIES));
     assert_eq!(outcomes, [Ok(()), Ok(()), Err(CommandError::DeletionShareUsed.into())]);

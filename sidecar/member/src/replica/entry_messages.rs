@@ -11,9 +11,13 @@ const ENTRIES: u32 = 1;
 const INDEX: u32 = 1;
 const PAYLOAD: u32 = 2;
 const TIME: u32 = 3;
+const HEADERS: u32 = 4;
 const TYPE: u32 = 5;
 const TAGS: u32 = 6;
 const GRANT: u32 = 7;
+/// Field numbers of an item of a map.
+const KEY: u32 = 1;
+const VALUE: u32 = 2;
 
 /// An entry, as a message.
 pub fn entry(index: u64, logged: LogEntry) -> v1::Entry {
@@ -60,7 +64,7 @@ pub fn entry(index: u64, logged: LogEntry) -> v1::Entry {
 /// Appends an entry to the encoding of a `ReadResponse` or a `SubscribeResponse`. An ordinary entry needs no message.
 pub fn encode_entry(index: Index, logged: &LogEntry, page: &mut Vec<u8>) {
     let stored = &logged.entry;
-    if stored.has_headers() || stored.system_kind().is_some() || stored.has_due() {
+    if stored.system_kind().is_some() || stored.has_due() {
         return message::encode(ENTRIES, &entry(index.0, logged.clone()), page);
     }
     let time = logged.time.map(|time| synod_proto::timestamp(time.0));
@@ -69,6 +73,7 @@ pub fn encode_entry(index: Index, logged: &LogEntry, page: &mut Vec<u8>) {
     let length = uint64::encoded_len(INDEX, &index.0)
         + field_length(&stored.payload)
         + time.map_or(0, |time| message::encoded_len(TIME, &time))
+        + stored.header_bytes().map(header_length).map(delimited_length).sum::<usize>()
         + field_length(event_type)
         + stored.tag_bytes().map(field_length).sum::<usize>()
         + field_length(grant);
@@ -79,6 +84,12 @@ pub fn encode_entry(index: Index, logged: &LogEntry, page: &mut Vec<u8>) {
     if let Some(time) = time {
         message::encode(TIME, &time, page);
     }
+    for (name, value) in stored.header_bytes() {
+        encode_key(HEADERS, WireType::LengthDelimited, page);
+        encode_varint(header_length((name, value)) as u64, page);
+        put_bytes(KEY, name, page);
+        put_bytes(VALUE, value, page);
+    }
     put_bytes(TYPE, event_type, page);
     stored.tag_bytes().for_each(|tag| put_bytes(TAGS, tag, page));
     put_bytes(GRANT, grant, page);
@@ -86,7 +97,16 @@ pub fn encode_entry(index: Index, logged: &LogEntry, page: &mut Vec<u8>) {
 
 /// The number of bytes that [`put_bytes`] writes.
 fn field_length(value: &[u8]) -> usize {
-    if value.is_empty() { 0 } else { 1 + encoded_len_varint(value.len() as u64) + value.len() }
+    if value.is_empty() { 0 } else { delimited_length(value.len()) }
+}
+
+/// The size of a length-delimited field whose content has this size.
+fn delimited_length(content: usize) -> usize {
+    1 + encoded_len_varint(content as u64) + content
+}
+
+fn header_length((name, value): (&[u8], &[u8])) -> usize {
+    field_length(name) + field_length(value)
 }
 
 #[inline]

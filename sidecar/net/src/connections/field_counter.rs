@@ -223,7 +223,7 @@ mod tests {
     }
 
     fn streamed(append: AppendRequest) -> Vec<u8> {
-        AppendStreamRequest { request_id: 7, timeout_ms: 9, appends: vec![append] }.encode_to_vec()
+        AppendStreamRequest::new(7, 9, [append]).encode_to_vec()
     }
 
     fn count(shape: &'static Shape, bytes: &[u8], piece: usize) -> Result<Vec<u32>, TooMany> {

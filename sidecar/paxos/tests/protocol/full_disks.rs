@@ -125,7 +125,7 @@ fn rejected_batch_holds_back_neither_later_batches_nor_log_time() {
 
     lab.input(1, append(1, None, "keeps the leader's disk busy"));
     let entries = vec![Entry::default().with_tags("placed", &["order:1".into()]).unwrap()];
-    lab.submit(1, 2, Operation::Append(Append { entries, ..Append::plain(Vec::new()) }));
+    lab.submit(1, 2, Operation::Append(Append::of(entries)));
     set_space(&mut lab, &[2, 3], SpaceLevel::Spent, 0);
     lab.advance(SECOND / 5);
     assert_eq!(lab.response(1, 2), None);

@@ -50,7 +50,7 @@ fn one_wrong_clock_neither_fires_nor_postpones_a_timer() {
         };
         run_at(&mut lab, 1_000);
         let entries = vec![Entry::default().with_due(Due::After(Duration::from_secs(60)))];
-        lab.submit(1, 1, Operation::Append(Append { entries, ..Append::plain(Vec::new()) }));
+        lab.submit(1, 1, Operation::Append(Append::of(entries)));
         let (_, slot) = run_at(&mut lab, 1_000);
         assert_eq!(run_at(&mut lab, 1_059), (0, slot), "the log is idle while the timer waits");
         assert_eq!(run_at(&mut lab, 1_061), (1_061, slot.next()));

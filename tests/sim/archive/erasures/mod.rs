@@ -24,7 +24,7 @@ use synod_log::ClusterId;
 use synod_log::value::{Append, Entry, Operation, SystemEntryKind};
 
 fn append(log: &mut Log, entry: Entry) {
-    log.batch(vec![Operation::Append(Append { entries: vec![entry], ..Append::plain(Vec::new()) })]);
+    log.batch(vec![Operation::Append(Append::of([entry]))]);
 }
 
 fn register(log: &mut Log, tags: &[&str], payload: &str) {

@@ -47,7 +47,7 @@ impl PendingRequest {
                     },
                 };
                 let preconditions = events.and_then(|events| events.preconditions());
-                let append = Append { identity, entries: self.entries.clone(), preconditions };
+                let append = Append { identity, entries: self.entries.clone().into(), preconditions };
                 value::Operation::Append(append.with_condition(expected.map(Index).map(Condition::at_tail)))
             }
             Operation::Queue { queue, request } => {

@@ -4,14 +4,15 @@ use super::PreparedAppend;
 use crate::convert;
 use crate::service::read::pages::memory_size;
 use crate::service::{RequestContext, Service};
-use prost::Message;
+use bytes::Bytes;
 use std::time::Duration;
 use synod_log::value::{Append, Operation};
 use synod_log::{Index, limits};
 use synod_member::failure;
 use synod_member::failure::Result;
 use synod_member::replica::driver::{CommandOutcome, Handle};
-use synod_proto::v1::{AppendOutcome, AppendRequest, AppendResponse, Entry, Failure, Reason, Resource};
+use synod_proto::AppendView;
+use synod_proto::v1::{AppendOutcome, AppendResponse, Entry, Failure, Reason, Resource};
 use tokio::time::Instant;
 
 /// The most appends in a group.
@@ -44,8 +45,33 @@ enum Admission {
 /// What admission control has decided for each append of a group.
 pub(crate) struct AdmittedGroup {
     appends: Vec<Admission>,
-    /// The size of the appends that are not proposed. They share a buffer with the others.
+    /// The bytes of the request that are not proposed, such as rejected appends. They share a buffer with the payloads.
     pub(crate) unproposed_bytes: usize,
+}
+
+/// Decodes the appends of a group. If one cannot be read, none is appended.
+fn decode_group(encoded: &[Bytes]) -> Result<Vec<AppendView<'_>>> {
+    let too_large = || {
+        let message = format!(
+            "a group has at most {MAX_APPENDS} appends, with {} entries together: split it",
+            limits::BATCH_ENTRIES
+        );
+        Box::new(failure::rejected(Reason::TooLarge.of(Resource::Request), message))
+    };
+    if encoded.len() > MAX_APPENDS {
+        return Err(too_large());
+    }
+    let (mut appends, mut entries) = (Vec::with_capacity(encoded.len()), 0);
+    for append in encoded {
+        let append = AppendView::decode(append)
+            .map_err(|why| failure::rejected(Reason::Invalid.of(Resource::Request), why))?;
+        entries += append.entries.len();
+        if encoded.len() > 1 && entries > limits::BATCH_ENTRIES {
+            return Err(too_large());
+        }
+        appends.push(append);
+    }
+    Ok(appends)
 }
 
 impl Service {
@@ -54,30 +80,23 @@ impl Service {
         &self,
         context: &RequestContext,
         handle: &Handle,
-        requests: Vec<AppendRequest>,
+        encoded: &[Bytes],
     ) -> Result<(AdmittedGroup, Vec<Operation>)> {
-        let entries: usize = requests.iter().map(|request| request.entries.len()).sum();
-        if requests.len() > MAX_APPENDS || requests.len() > 1 && entries > limits::BATCH_ENTRIES {
-            let message = format!(
-                "a group has at most {MAX_APPENDS} appends, with {} entries together: split it",
-                limits::BATCH_ENTRIES
-            );
-            return Err(failure::rejected(Reason::TooLarge.of(Resource::Request), message).into());
-        }
+        let requests = decode_group(encoded)?;
         let mut group = AdmittedGroup { appends: Vec::with_capacity(requests.len()), unproposed_bytes: 0 };
         let mut operations = Vec::with_capacity(requests.len());
-        let (is_alone, deadline) = (requests.len() == 1, Instant::now() + ADMISSION_TIMEOUT);
-        for request in requests {
-            let bytes = if is_alone { 0 } else { request.encoded_len() };
+        let deadline = Instant::now() + ADMISSION_TIMEOUT;
+        for (request, encoded) in requests.into_iter().zip(encoded) {
             let prepared = if group.appends.is_empty() || Instant::now() < deadline {
                 self.prepare_append(context, handle, request).await
             } else {
                 let message = "a quota or the disk has delayed the earlier appends of this group: retry";
                 Err(failure::rejected(Reason::Backpressure, message).into())
             };
-            if !matches!(prepared, Ok(PreparedAppend::New(_))) {
-                group.unproposed_bytes += bytes + size_of::<Failure>();
-            }
+            group.unproposed_bytes += match &prepared {
+                Ok(PreparedAppend::New(operation)) => encoded.len().saturating_sub(operation.size()),
+                _ => encoded.len() + size_of::<Failure>(),
+            };
             group.appends.push(match prepared {
                 Ok(PreparedAppend::New(operation)) => {
                     let state = operation.as_append().and_then(RememberedState::of);

@@ -16,6 +16,7 @@ use synod_member::replica::indexer;
 use synod_net::access::RateClass;
 use synod_net::runtime::clock;
 use synod_paxos::{Consistency, SessionId};
+use synod_proto::AppendView;
 use synod_proto::v1::{
     AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, OpenSessionRequest,
     OpenSessionResponse, Reason,
@@ -36,14 +37,15 @@ impl Service {
         &self,
         context: &RequestContext,
         handle: &Handle,
-        mut request: AppendRequest,
+        mut append: AppendView<'_>,
     ) -> Result<PreparedAppend> {
         // First, so that the rate also limits the work for appends that are rejected.
         context.charge_request(RateClass::General).await?;
-        let cached_read = conditions::resolve(&self.shared, &mut request.conditions)?;
+        let cached_read = conditions::resolve(&self.shared, &mut append.request.conditions)?;
         if let Some(remote) = &context.remote {
-            remote.scope_append(&mut request)?;
+            remote.scope_append(&mut append)?;
         }
+        let request = &mut append.request;
         ensure_active(&self.shared)?;
         let is_conditional = !request.conditions.is_empty();
         if is_conditional && handle.final_hasher().is_none() {
@@ -54,7 +56,7 @@ impl Service {
         }
         let cancel = request.cancel.take();
         let mut operation =
-            convert::append(request, handle.hasher(), || self.shared.cluster())?.with_grant(context.share());
+            convert::append(append, handle.hasher(), || self.shared.cluster())?.with_grant(context.share());
         if let Some(append) = operation.as_append_mut().filter(|_| is_conditional) {
             cached_read.iter().try_for_each(|position| conditions::set_cached_state(append, position))?;
             for query in Vec::from_iter(append.queries_from_start()) {
@@ -103,14 +105,13 @@ impl Service {
     pub(crate) async fn append(
         &self,
         context: &RequestContext,
-        request: AppendRequest,
+        mut request: AppendRequest,
     ) -> Result<AppendResponse> {
-        let handle = self.shared.handle();
-        let operation = match self
-            .prepare_append(context, &handle, request)
-            .await
-            .map_err(|failure| failure.of_append())?
-        {
+        let (handle, entries) = (self.shared.handle(), std::mem::take(&mut request.entries));
+        let prepared = self.prepare_append(context, &handle, AppendView::new(request, &entries)).await;
+        // The limit of appends in flight does not count this copy of their names.
+        drop(entries);
+        let operation = match prepared.map_err(|failure| failure.of_append())? {
             PreparedAppend::New(operation) => operation,
             PreparedAppend::Duplicate(response) => return Ok(response),
         };

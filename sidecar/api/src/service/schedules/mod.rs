@@ -6,6 +6,7 @@ mod ticker;
 use super::read::consistency;
 use super::{RequestContext, Service};
 use crate::convert;
+use crate::new_entries;
 use calendar::CronCalendar;
 use synod_log::schedules::{
     Calendar, MissedTicks, Schedule, ScheduleAction, ScheduleConfig, ScheduleOperation,
@@ -30,8 +31,8 @@ pub(super) fn from_proto(
         Ok(v1::MissedTicks::All) => MissedTicks::All,
         Err(_) => return Err(failure::invalid("`missed` must be SKIP, ONCE or ALL")),
     };
-    let entry = convert::new_entries(Vec::from_iter(entry))?.pop();
     let entry = entry.ok_or_else(|| failure::invalid("`entry` is missing: say what each tick appends"))?;
+    let entry = new_entries::convert((&entry).into())?;
     let time_zone = if time_zone.is_empty() { "UTC".to_owned() } else { time_zone };
     let skip_if_unfinished_in = Some(skip_if_unfinished_in).filter(|queue| !queue.is_empty());
     Ok(ScheduleConfig { cron, time_zone, entry, missed, skip_if_unfinished_in })
@@ -90,7 +91,7 @@ impl Service {
         let config = config.unwrap_or_default();
         if let Some(remote) = &context.remote {
             remote.principal.require("schedule", Some(Permission::Append))?;
-            remote.check_entries(config.entry.as_slice())?;
+            remote.check_entries(config.entry.as_ref().map(Into::into).as_slice())?;
         }
         context.check_schedule(&name)?;
         let config = from_proto(config)?;

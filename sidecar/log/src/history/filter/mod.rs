@@ -139,7 +139,7 @@ impl<'a> Filter<'a> {
             // A retry of the append must not bring the erased payload back.
             visible.keep_hashed_key(entry, self.hasher);
         }
-        if visible.fields() != entry.fields() {
+        if visible.encoded_fields() != entry.encoded_fields() {
             self.outcome.last_changed = index;
             self.note_purged(index, entry, Some(&visible));
         }

@@ -70,7 +70,7 @@ impl Request {
 }
 
 pub(super) fn append_of(entry: Entry) -> Append {
-    Append { entries: vec![entry], ..Append::plain(Vec::new()) }
+    Append::of([entry])
 }
 
 /// Makes one kind of request; `None` if that is not possible now.

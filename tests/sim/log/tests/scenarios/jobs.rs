@@ -25,7 +25,7 @@ impl Workers {
 
     fn enqueue(&mut self, tag: &str, count: usize) {
         let entries = vec![event("job", tag); count];
-        self.log.apply(Operation::Append(Append { entries, ..Append::plain(Vec::new()) })).unwrap();
+        self.log.apply(Operation::Append(Append::of(entries))).unwrap();
     }
 
     fn claim(&mut self, max: u32) -> Vec<Lease> {
@@ -513,7 +513,7 @@ fn an_append_that_requires_a_queue_and_its_deletion_as_empty_exclude_each_other(
     for is_append_first in [false, true] {
         let mut log = Workers::new(|_| {}).log;
         let delete = QueueAction::DeleteEmpty { revision: queue(&log).revision, checked: Index(0) };
-        let mut append = Append { entries: vec![entry("job")], ..Append::default() };
+        let mut append = Append::of([entry("job")]);
         append.preconditions.get_or_insert_default().queues = vec!["jobs".into()];
         if is_append_first {
             log.apply(Operation::Append(append.clone())).unwrap();

@@ -68,7 +68,7 @@ impl Log {
     }
 
     fn append(&mut self, entry: Entry) {
-        self.apply(Operation::Append(Append { entries: vec![entry], ..Append::plain(Vec::new()) })).unwrap();
+        self.apply(Operation::Append(Append::of([entry]))).unwrap();
     }
 
     fn advance_clock(&mut self, span: Duration) {
