@@ -20,8 +20,8 @@ const SLOTS: u64 = 400;
 /// Records that are accepted but not known to be chosen.
 const VOTES: u64 = 7;
 const PAGE: usize = 4_096;
-/// Size of a record's header in bytes: ballot, chosen flag and checksum.
-const RECORD_HEADER_BYTES: usize = 25;
+/// Size of a record's header in bytes: ballot, chosen flag, checksum and number of pieces.
+const RECORD_HEADER_BYTES: usize = 29;
 
 /// Options with which a member of this size has a few segments.
 const SMALL_SEGMENTS: Options =
@@ -35,11 +35,13 @@ fn open(disk: &Disk) -> Result<Opened, StorageError> {
 fn batch(slot: u64, chosen: u64) -> SlotRecord {
     let ballot = Ballot { round: 1, member: MemberId(1) };
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(slot) };
-    let entry = |n: u64| Bytes::from(format!("{n:>width$}", width = usize::try_from(n % 700).unwrap()));
+    // Some batches are stored in pieces.
+    let width = |n: u64| if slot % 37 == 5 { 5_000 } else { usize::try_from(n % 700).unwrap() };
+    let entry = |n: u64| Bytes::from(format!("{n:>width$}", width = width(n)));
     // Some entries have headers, and all have times.
     let headers = (0..slot % 3).map(|n| (format!("h{n}"), slot.to_string())).collect();
     let headed = Entry::new(entry(2 * slot), &headers).unwrap();
-    let append = Append { entries: vec![entry(2 * slot - 1).into(), headed], ..Append::plain(Vec::new()) };
+    let append = Append::of([entry(2 * slot - 1).into(), headed]);
     let time = Some(Time(slot));
     let commands = vec![Command { origin, operation: Operation::Append(append) }];
     let value = Value::Batch { ballot, advance: Duration::ZERO, time, commands }.encode();
@@ -150,6 +152,13 @@ fn read(image: Image, whole: &DurableState, entries: &[LogEntry], what: &str) ->
             Err(_) => found = Found::Detected,
         }
     }
+    // A read of a single entry does not check its whole record.
+    for (index, entry) in (1..).zip(entries).filter(|(_, logged)| logged.entry.size() > PAGE) {
+        match opened.reader.entries_at(&[Index(index)], 1) {
+            Ok(page) => assert_eq!(page.first(), Some(entry), "{what}: entry {index} alone"),
+            Err(_) => assert_eq!(found, Found::Detected, "{what}: the scrubber would miss entry {index}"),
+        }
+    }
     let state = DurableState { records: BTreeMap::new(), written: whole.written, ..opened.state };
     let mut right =
         DurableState { records: BTreeMap::new(), incarnation: state.incarnation, ..whole.clone() };
@@ -228,7 +237,7 @@ fn every_flipped_bit_of_a_record_header_is_detected() {
         let found = bytes
             .windows(RECORD_HEADER_BYTES)
             .enumerate()
-            .filter(|(_, head)| head.starts_with(&ballot) && head[16] <= 1 && head[17..] != [0; 8]);
+            .filter(|(_, head)| head.starts_with(&ballot) && head[16] <= 1 && head[17..25] != [0; 8]);
         heads.extend(found.map(|(at, _)| (name.clone(), at)));
     }
     assert!(heads.len() as u64 >= 40 + VOTES, "{} heads", heads.len());

@@ -7,13 +7,16 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 use synod_log::Genesis;
-use synod_log::value::{Append, Command, Condition, Operation, Origin, Value};
-use synod_member::storage::{DIRECTORY, IndexExtent, Opened, Options, StorageError, open, open_with};
+use synod_log::value::{Append, Command, Condition, LogEntry, Operation, Origin, Value, entries_added};
+use synod_member::storage::{
+    DIRECTORY, IndexExtent, Opened, Options, StorageError, open, open_on, open_with,
+};
 use synod_paxos::messages::Counters;
 use synod_paxos::{
     Ballot, ClusterId, Digest, DurableState, Incarnation, Index, MemberId, RequestId, Slot, SlotRecord,
-    SnapshotChunk, Storage, Write, WriteCounter, slot_record,
+    SnapshotChunk, Storage, Time, Write, WriteCounter, slot_record,
 };
+use synod_sim::medium::Disk;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
@@ -190,7 +193,66 @@ fn entries_are_read_by_index() {
     assert_eq!(read(4, 4, 99), ["four"]);
 }
 
-/// docs: reference/reliability.md, faults 4 and 6: a damaged record is reported, never served.
+/// A vote under this round for appends of entries with these sizes, and the positions of the entries of the rejected ones.
+fn vote(round: u64, appends: &[(Vec<usize>, bool)]) -> (SlotRecord, Vec<u32>) {
+    let (slot, ballot) = (Slot(1), Ballot { round, member: MemberId(1) });
+    let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
+    let (mut commands, mut skipped, mut position) = (Vec::new(), Vec::new(), 0);
+    for (number, (sizes, is_rejected)) in (0..).zip(appends) {
+        let payload = |size: &usize| (0..*size).map(|at| (at as u64 + number + round) as u8).collect();
+        let mut append = Append::plain(sizes.iter().map(payload).collect());
+        if number % 3 > 0 {
+            append.set_grant(&format!("grant-{}", number % 3).into());
+        }
+        skipped.extend((position..).take(if *is_rejected { sizes.len() } else { 0 }));
+        position += sizes.len() as u32;
+        commands.push(Command { origin, operation: Operation::Append(append) });
+    }
+    let value = Value::Batch { ballot, advance: Duration::ZERO, time: Some(Time(round)), commands }.encode();
+    let checksum = slot_record::checksum(CLUSTER, slot, ballot, &value);
+    (SlotRecord { slot, ballot, chosen: false, value, checksum }, skipped)
+}
+
+fn appends() -> impl Strategy<Value = Vec<(Vec<usize>, bool)>> {
+    // Entries that are far smaller than a piece, about as large, and larger.
+    let size = prop_oneof![8 => 0..200_usize, 2 => 3_990..4_050_usize, 1 => 0..13_000_usize];
+    vec((vec(size, 1..4), proptest::bool::weighted(0.2)), 1..30)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    /// Property: single entries, in any order, are those of the slot's last vote, wherever its pieces end.
+    #[test]
+    fn single_entries_equal_those_of_the_whole_slot(
+        earlier in appends(),
+        mut later in appends(),
+        wanted in vec(any::<prop::sample::Index>(), 1..40),
+    ) {
+        later[0].1 = false;
+        let disk = Disk::default();
+        let mut opened = open_on(disk.files(), None, Options { background: false, ..Options::default() }).unwrap();
+        let genesis = Genesis::new(CLUSTER, BTreeMap::from([(MemberId(1), "a".to_owned())]));
+        let writes = [Write::Genesis(genesis), Write::Record(vote(1, &earlier).0)];
+        opened.storage.commit(WriteCounter(1), &mut writes.iter()).unwrap();
+        let (record, skipped) = vote(2, &later);
+        let expected = entries_added(record.value.clone(), &skipped).unwrap();
+        let count = expected.len() as u32;
+        opened.storage.add_extents([IndexExtent { first: Index(1), slot: Slot(1), count, skipped }], Slot(1));
+        opened.storage.commit(WriteCounter(2), &mut [Write::Record(record.clone())].iter()).unwrap();
+
+        let all = Vec::from_iter(0..expected.len());
+        for offsets in [all, wanted.iter().map(|index| index.index(expected.len())).collect()] {
+            let indexes = Vec::from_iter(offsets.iter().map(|offset| Index(1 + *offset as u64)));
+            let found = opened.reader.entries_at(&indexes, usize::MAX).unwrap();
+            let with_end = |logged: &LogEntry| (logged.clone(), logged.entry.following);
+            prop_assert!(found.iter().map(with_end).eq(offsets.iter().map(|offset| with_end(&expected[*offset]))));
+        }
+        prop_assert_eq!(opened.reader.view().unwrap().read(Slot(1), 0).unwrap().0, [record]);
+    }
+}
+
+/// docs: reliability.md, faults 4 and 6: a damaged record is reported, never served.
 #[test]
 fn a_damaged_record_is_never_served() {
     let dir = tempfile::tempdir().unwrap();
@@ -201,6 +263,13 @@ fn a_damaged_record_is_never_served() {
     assert_eq!(opened.reader.entries(Index(1), Index(3), 99, 99).unwrap().len(), 3);
     let error = opened.reader.entries(Index(4), Index(4), 99, 99).unwrap_err();
     assert!(matches!(error, StorageError::DamagedRecord { slot: Slot(5) }), "{error}");
+
+    // Pieces have checksums of their own, which must not vouch for a value that fails the record's.
+    let mut damaged = batch(2, None, &["one", &"x".repeat(9_000), "three"]);
+    damaged.checksum ^= 1;
+    opened.storage.commit(WriteCounter(10), &mut [Write::Record(damaged)].iter()).unwrap();
+    let error = opened.reader.entries_at(&[Index(1)], 99).unwrap_err();
+    assert!(matches!(error, StorageError::DamagedRecord { slot: Slot(2) }), "{error}");
 }
 
 /// A view shows the records as they were when it was opened (docs: design/protocol.md, "Acceptor").

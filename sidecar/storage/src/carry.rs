@@ -1,7 +1,9 @@
 //! Copies what is not trimmed out of a segment, so that its file can be removed.
 
 use crate::StorageError;
-use crate::encoding::{EXTENTS, ExtentRecord, RECORDS, SKIPPED, SNAPSHOTS};
+use crate::encoding::{EXTENTS, ExtentRecord, PIECES, RECORDS, SKIPPED, SNAPSHOTS};
+use crate::segment::pieces;
+use crate::segment::records::RecordWriter;
 use crate::transaction::Manifest;
 use redb::{ReadTransaction, ReadableTable, WriteTransaction};
 
@@ -20,6 +22,12 @@ impl Manifest {
         let (mut bytes, trim) = (0, self.trim_through.0);
         for record in from.open_table(RECORDS)?.range(trim + 1..)? {
             bytes += record?.1.value().len() as u64 + RECORD_OVERHEAD_BYTES;
+            if bytes > max {
+                return Ok(None);
+            }
+        }
+        for piece in from.open_table(PIECES)?.range(pieces::keys_of(trim + 1..=u64::MAX))? {
+            bytes += piece?.1.value().len() as u64;
             if bytes > max {
                 return Ok(None);
             }
@@ -48,10 +56,10 @@ impl Manifest {
         to: &WriteTransaction,
     ) -> Result<(), StorageError> {
         let trim = self.trim_through.0;
-        let mut records = to.open_table(RECORDS)?;
+        let (mut records, pieces) = (RecordWriter::open(to)?, from.open_table(PIECES)?);
         for record in from.open_table(RECORDS)?.range(trim + 1..)? {
             let (slot, stored) = record?;
-            records.insert(slot.value(), stored.value())?;
+            records.copy(slot.value(), stored.value(), &pieces)?;
             self.summary.add_record(slot.value());
         }
         let (mut extents, mut skipped) = (to.open_table(EXTENTS)?, to.open_table(SKIPPED)?);

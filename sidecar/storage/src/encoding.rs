@@ -12,12 +12,15 @@ use synod_paxos::{
 use xxhash_rust::xxh3::Xxh3;
 
 pub(crate) const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("rows");
+/// Slot, number of entries that begin before the piece, and its number -> a piece of a batch; see [`crate::segment::pieces`].
+pub(crate) const PIECES: TableDefinition<'_, PieceKey, &[u8]> = TableDefinition::new("pieces");
+pub(crate) type PieceKey = (u64, u32, u32);
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// Member -> the highest counters that were seen of it, and [`peer_checksum`].
 pub(crate) const PEERS: TableDefinition<'_, u64, (u64, u64, u64)> = TableDefinition::new("counters");
 /// First index -> slot, count, and [`extent_checksum`].
 pub(crate) const EXTENTS: TableDefinition<'_, u64, (u64, u32, u64)> = TableDefinition::new("extents");
-/// Slot -> positions in the batch, four bytes each, of calls whose entries were not added.
+/// Slot -> positions among the batch's entries, four bytes each, of those that were not added.
 pub(crate) const SKIPPED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("skipped");
 /// Slot of a snapshot point -> the encoded system state at that slot.
 pub(crate) const SNAPSHOTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("snapshots");
@@ -222,35 +225,45 @@ pub(crate) fn read_catalog(bytes: &[u8]) -> Result<BTreeMap<u64, u64>, StorageEr
     })
 }
 
-/// Size of a record's header: ballot (16), chosen (1), checksum (8).
-pub(crate) const RECORD_HEADER_BYTES: usize = 25;
-/// Offset of the chosen byte in the header.
+/// Size of a record's header: ballot (16), chosen (1), checksum (8), number of pieces (4).
+pub(crate) const RECORD_HEADER_BYTES: usize = 29;
+/// Offsets of the chosen byte and of the number of pieces in the header.
 const CHOSEN_OFFSET: usize = 16;
+const PIECES_OFFSET: usize = 25;
 
-/// Encodes a record into `space`, which must have `RECORD_HEADER_BYTES` bytes plus the length of the value.
-pub(crate) fn write_record(record: &SlotRecord, space: &mut [u8]) {
-    let checksum = slot_record::mask_checksum(record.checksum, u8::from(record.chosen));
-    space[0..8].copy_from_slice(&record.ballot.round.to_le_bytes());
-    space[8..CHOSEN_OFFSET].copy_from_slice(&record.ballot.member.0.to_le_bytes());
-    space[CHOSEN_OFFSET] = u8::from(record.chosen);
-    space[CHOSEN_OFFSET + 1..RECORD_HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
-    space[RECORD_HEADER_BYTES..].copy_from_slice(&record.value);
+/// A value of the table [`RECORDS`].
+#[derive(Debug)]
+pub(crate) struct StoredRecord {
+    /// If there are pieces, its value is only what precedes them.
+    pub(crate) record: SlotRecord,
+    pub(crate) pieces: u32,
 }
 
-/// Decodes a stored record. An invalid one is returned with a wrong checksum, because every reader checks that
-/// and can handle a damaged record.
-pub(crate) fn read_record(slot: u64, stored: &[u8]) -> SlotRecord {
-    let Some((head, value)) = stored.split_at_checked(RECORD_HEADER_BYTES) else {
-        return damaged_record(slot);
-    };
-    let number = |from: usize| {
-        let mut bytes = [0; 8];
-        bytes.copy_from_slice(&head[from..from + 8]);
-        u64::from_le_bytes(bytes)
-    };
-    let (chosen, checksum) = slot_record::unmask_checksum(number(CHOSEN_OFFSET + 1), head[CHOSEN_OFFSET]);
-    let ballot = Ballot { round: number(0), member: MemberId(number(8)) };
-    SlotRecord { slot: Slot(slot), ballot, chosen, checksum, value: Bytes::copy_from_slice(value) }
+impl StoredRecord {
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let StoredRecord { record, pieces } = self;
+        let mut stored = Vec::with_capacity(RECORD_HEADER_BYTES + record.value.len());
+        stored.extend(pair(record.ballot.round, record.ballot.member.0));
+        stored.push(u8::from(record.chosen));
+        stored.extend(number(slot_record::mask_checksum(record.checksum, u8::from(record.chosen))));
+        stored.extend(pieces.to_le_bytes());
+        stored.extend_from_slice(&record.value);
+        stored
+    }
+
+    /// Decodes a stored record. An invalid one is returned with a wrong checksum, because every reader checks that
+    /// and can handle a damaged record.
+    pub(crate) fn decode(slot: u64, stored: &[u8]) -> StoredRecord {
+        let Some((head, value)) = stored.split_first_chunk::<RECORD_HEADER_BYTES>() else {
+            return StoredRecord { record: damaged_record(slot), pieces: 0 };
+        };
+        let number = |from: usize| u64::from_le_bytes(std::array::from_fn(|at| head[from + at]));
+        let (chosen, checksum) = slot_record::unmask_checksum(number(CHOSEN_OFFSET + 1), head[CHOSEN_OFFSET]);
+        let ballot = Ballot { round: number(0), member: MemberId(number(8)) };
+        let value = Bytes::copy_from_slice(value);
+        let pieces = u32::from_le_bytes(std::array::from_fn(|at| head[PIECES_OFFSET + at]));
+        StoredRecord { record: SlotRecord { slot: Slot(slot), ballot, chosen, checksum, value }, pieces }
+    }
 }
 
 /// Returns a record with a wrong checksum, in place of one that cannot be read.
@@ -258,7 +271,7 @@ pub(crate) fn damaged_record(slot: u64) -> SlotRecord {
     SlotRecord { slot: Slot(slot), ballot: Ballot::ZERO, chosen: false, value: Bytes::new(), checksum: 0 }
 }
 
-/// Returns the checksum of an extent and the calls that it skips: a flipped bit must not serve an entry under
+/// Returns the checksum of an extent and the entries that it skips: a flipped bit must not serve an entry under
 /// another's index.
 pub(crate) fn extent_checksum(first: u64, slot: u64, count: u32, skipped: &[u8]) -> u64 {
     let mut hash = Xxh3::new();
@@ -283,7 +296,7 @@ impl From<(u64, u32, u64)> for ExtentRecord {
     }
 }
 
-/// Verifies a stored extent, and returns the calls that it skips.
+/// Verifies a stored extent, and returns the entries that it skips.
 pub(crate) fn read_extent(
     first: u64,
     record: ExtentRecord,

@@ -1,24 +1,22 @@
 //! Checks of the stored formats, for the fuzz targets and the test over their corpus.
 
 use crate::encoding::{
-    ExtentRecord, RECORD_HEADER_BYTES, encode_catalog, encode_joined, encode_positions, encode_segments,
-    extent_checksum, number, pair, read_catalog, read_extent, read_joined, read_number, read_pair,
-    read_record, read_segments, seal, seal_snapshot, unseal, unseal_snapshot, write_record,
+    ExtentRecord, RECORD_HEADER_BYTES, StoredRecord, encode_catalog, encode_joined, encode_positions,
+    encode_segments, extent_checksum, number, pair, read_catalog, read_extent, read_joined, read_number,
+    read_pair, read_segments, seal, seal_snapshot, unseal, unseal_snapshot,
 };
 use crate::snapshot_parts;
 
 /// Decodes bytes as everything that a start reads: a record, a number, a pair, a joined cluster, positions of
-/// calls, the lists of segments and of snapshots, a seal. Whatever is accepted must be encoded to the same
+/// entries, the lists of segments and of snapshots, a seal. Whatever is accepted must be encoded to the same
 /// bytes again.
 ///
 /// # Panics
 /// Panics if it is not; the fuzz targets and the test over their corpus call this.
 pub fn check_stored(bytes: &[u8]) {
-    let record = read_record(7, bytes);
+    let record = StoredRecord::decode(7, bytes);
     if matches!(bytes.get(16), Some(0 | 1)) && bytes.len() >= RECORD_HEADER_BYTES {
-        let mut again = vec![0; RECORD_HEADER_BYTES + record.value.len()];
-        write_record(&record, &mut again);
-        assert_eq!(again, bytes, "{record:?}");
+        assert_eq!(record.encode(), bytes, "{record:?}");
     }
     if let Ok(value) = read_number("a number", bytes) {
         assert_eq!(number(value), bytes);

@@ -7,10 +7,11 @@
 //!  log/segment-0000000043.redb  every commit is one transaction here
 //!
 //!  rows   slot        -> ballot, chosen, checksum, value     one record a slot, keys ascending
+//!  pieces slot, entry -> a page of a large batch             so that one entry can be read alone
 //!  meta   name        -> identity, promise, watermarks, system state, genesis ... of the newest segment only
 //!  counters   member  -> the most that was seen of them      of the newest segment only
 //!  extents first index -> slot, count                        index extents: which slots added entries
-//!  skipped    slot    -> positions of calls in the batch        whose entries were not added
+//!  skipped    slot    -> positions of entries in the batch   that were not added
 //!  snapshots  slot    -> system state                        at snapshot points, from the trim on
 //!  fetched    offset  -> a part of a snapshot                   while it is fetched; of the newest segment only
 //! ```

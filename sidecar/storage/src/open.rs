@@ -10,6 +10,7 @@ use crate::segment::checksums;
 use crate::segment::checksums::checksummed_segment_name;
 use crate::segment::contents::{read_lists, summarize_damaged, trimmed_files};
 use crate::segment::layout::{CurrentSegment, Layout};
+use crate::segment::records;
 use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{
     Db, MissingChecksumPolicy, Segment, SegmentState, begin, check_directory_format, file_name,
@@ -224,7 +225,7 @@ fn roll_past_damage(
     else {
         return Err(StorageError::file(files, &file, "it is damaged, and has no member metadata"));
     };
-    let has_genesis = meta.contains_key(name::GENESIS);
+    let cluster = with_file_name(files, number, records::cluster(&before))?;
     let (closed, mut older, snapshots) = with_file_name(files, number, read_lists(&meta))?;
     check_cluster(files, meta, wanted)?;
     let left = with_file_name(files, number, summarize_damaged(number, &before, &older))?;
@@ -233,7 +234,7 @@ fn roll_past_damage(
     let transaction = begin(&next.database)?;
     let trim_through = crate::segment::trim_through(&before)?;
     let summary = Summary { number: next.number, ..Summary::default() };
-    let manifest = Manifest { summary, has_genesis, snapshots, older, trim_through };
+    let manifest = Manifest { summary, cluster, snapshots, older, trim_through };
     copy_member_state(&before, &transaction)?;
     manifest.list(&mut transaction.open_table(META)?, closed)?;
     transaction.commit()?;
@@ -321,9 +322,9 @@ fn assemble_opened(
         files.remove(&name).map_err(|error| explain_io_error(files.path(), error))?;
     }
     let summary = with_file_name(&*files, number, summarize(number, &transaction))?;
+    let cluster = with_file_name(&*files, number, records::cluster(&transaction))?;
     drop(transaction);
-    let has_genesis = meta.contains_key(name::GENESIS);
-    if has_genesis {
+    if cluster.is_some() {
         segment.file_state.store_checksums_on_close();
     }
     let db = Db::Writable(segment.database.clone(), segment.file_state.clone());
@@ -337,7 +338,7 @@ fn assemble_opened(
         worker.submit(Job::Close(older.clone()));
     }
     let layout = Arc::new(RwLock::new(Arc::new(layout)));
-    let manifest = Manifest { summary, has_genesis, snapshots, older, trim_through: state.trim_through };
+    let manifest = Manifest { summary, cluster, snapshots, older, trim_through: state.trim_through };
     let wal = meta.get(name::WAL).map(|stored| encoding::read_pair(name::WAL, stored)).transpose()?;
     let store = RedbStorage {
         worker,

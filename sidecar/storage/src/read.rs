@@ -1,18 +1,16 @@
 //! Reads entries by index, for clients, and views of slot records, for the core.
 
 use crate::StorageError;
-use crate::encoding::{self, EXTENTS, ExtentRecord, META, SKIPPED, Span, Summary, name};
+use crate::encoding::{self, EXTENTS, ExtentRecord, SKIPPED, Span, Summary};
 use crate::load::load_newest;
 use crate::segment::contents::IndexExtent;
 use crate::segment::layout::{CurrentLayout, CurrentSegment, Layout, OlderSegment, layout};
-use crate::segment::records::RecordTable;
+use crate::segment::records::{RecordTable, cluster};
 use crate::segment::{Db, trim_through, with_file_name};
 use crate::view::View;
 use crate::wal::{Recent, Shared};
-use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction};
 use std::sync::{Arc, Weak};
-use synod_log::Genesis;
 use synod_log::value::{LogEntry, entries_added};
 use synod_paxos::{ClusterId, DurableState, Index, Slot};
 
@@ -53,7 +51,7 @@ impl IndexReader {
         let cluster = with_file_name(&*layout.files, number, cluster(&transaction))?;
         // The newest segment grows, so it may contain any slot.
         let summary = Summary { number, slots: Span::ALL, extents: Span::ALL, ..Summary::default() };
-        let newest = tables(summary, db, &transaction)?;
+        let newest = tables(summary, db, &transaction, cluster)?;
         Ok(IndexReader { open: vec![newest], layout, cluster })
     }
 
@@ -65,7 +63,8 @@ impl IndexReader {
         }
         let db = self.layout.open(older)?;
         let transaction = db.begin_read()?;
-        let tables = with_file_name(&*self.layout.files, number, tables(older.summary, db, &transaction))?;
+        let tables = tables(older.summary, db, &transaction, self.cluster);
+        let tables = with_file_name(&*self.layout.files, number, tables)?;
         self.open.push(tables);
         Ok(self.open.len() - 1)
     }
@@ -119,43 +118,69 @@ impl IndexReader {
         found.ok_or_else(|| StorageError::damaged("the log", format!("entry {wanted} has no slot")))
     }
 
-    /// Returns the entries that an extent's slot added.
-    fn read_added_entries(
+    /// Reads from the newest segment that has a record of the slot. `read` returns `None` if a segment has none.
+    fn read_slot<T>(
         &mut self,
-        IndexExtent { slot, count, skipped, .. }: &IndexExtent,
-    ) -> Result<Vec<LogEntry>, StorageError> {
-        let slot = slot.0;
-        let cluster = self.cluster;
-        let read = |tables: &Tables| {
-            let record = match tables.records.get(slot)? {
-                Some(record) => record,
-                // The lost record may have replaced the one in an older segment.
-                None if tables.db.is_damaged() => {
-                    return Err(StorageError::DamagedRecord { slot: Slot(slot) });
-                }
-                None => return Ok(None),
-            };
-            if !cluster.is_some_and(|cluster| record.is_intact(cluster)) {
-                return Err(StorageError::DamagedRecord { slot: Slot(slot) });
-            }
-            let added = entries_added(record.value, skipped);
-            let added = added.map_err(|e| StorageError::damaged("a value", e))?;
-            if added.len() as u64 != u64::from(*count) {
-                let why = format!("slot {slot} holds {} entries, not {count}", added.len());
-                return Err(StorageError::damaged("the log", why));
-            }
-            Ok(Some(added))
+        slot: Slot,
+        read: impl Fn(&RecordTable) -> Result<Option<T>, StorageError>,
+    ) -> Result<Option<T>, StorageError> {
+        let read = |tables: &Tables| match read(&tables.records)? {
+            // The lost record may have replaced the one in an older segment.
+            None if tables.db.is_damaged() => Err(StorageError::DamagedRecord { slot }),
+            found => Ok(found),
         };
-        let found = self.search(|summary| (summary.slots.first..=summary.slots.last).contains(&slot), read);
-        let found = match found {
+        match self.search(|summary| (summary.slots.first..=summary.slots.last).contains(&slot.0), read) {
             // Peers have the same records as the unreadable file.
-            Err(StorageError::File { .. }) => return Err(StorageError::DamagedRecord { slot: Slot(slot) }),
-            found => found?,
-        };
-        match found {
-            Some((_, added)) => Ok(added),
-            None => Err(StorageError::DamagedRecord { slot: Slot(slot) }),
+            Err(StorageError::File { .. }) => Err(StorageError::DamagedRecord { slot }),
+            found => Ok(found?.map(|(_, found)| found)),
         }
+    }
+
+    /// Returns the entries of a slot's batch, except those at the `skipped` positions. They share the slot's buffer.
+    fn read_batch(&mut self, slot: Slot, skipped: &[u32]) -> Result<Option<Vec<LogEntry>>, StorageError> {
+        let cluster = self.cluster;
+        self.read_slot(slot, |records| {
+            let Some(record) = records.get(slot.0)? else { return Ok(None) };
+            if !cluster.is_some_and(|cluster| record.is_intact(cluster)) {
+                return Err(StorageError::DamagedRecord { slot });
+            }
+            entries_added(record.value, skipped).map(Some).map_err(|e| StorageError::damaged("a value", e))
+        })
+    }
+
+    /// Returns all entries that an extent's slot added.
+    fn read_added_entries(&mut self, extent: &IndexExtent) -> Result<Vec<LogEntry>, StorageError> {
+        let slot = extent.slot;
+        let added = self.read_batch(slot, &extent.skipped)?.ok_or(StorageError::DamagedRecord { slot })?;
+        if added.len() as u64 != u64::from(extent.count) {
+            let why = format!("slot {slot} holds {} entries, not {}", added.len(), extent.count);
+            return Err(StorageError::damaged("the log", why));
+        }
+        Ok(added)
+    }
+
+    /// Returns the entries at the first of these indexes, as far as they are in the slot of the very first one: about `bytes`
+    /// of them, but at least one. Each has a buffer of its own.
+    fn read_entries_at(&mut self, indexes: &[Index], bytes: usize) -> Result<Vec<LogEntry>, StorageError> {
+        let extent = self.locate_extent(indexes[0])?;
+        let slot = extent.slot;
+        let found = self.read_slot(slot, |records| {
+            let Some(mut cursor) = records.entries(slot.0)? else { return Ok(None) };
+            if cursor.count() != extent.count as usize + extent.skipped.len() {
+                return Err(StorageError::DamagedRecord { slot });
+            }
+            let (mut found, mut total) = (Vec::new(), 0);
+            for position in indexes.iter().map_while(|index| extent.position_of(*index)) {
+                let logged = cursor.read(position)?;
+                total += logged.entry.size();
+                found.push(logged);
+                if total >= bytes {
+                    break;
+                }
+            }
+            Ok(Some(found))
+        })?;
+        found.ok_or(StorageError::DamagedRecord { slot })
     }
 
     /// Derives the extent that includes index `wanted` from its neighbours, if it is lost: the slots between
@@ -188,7 +213,7 @@ impl IndexReader {
         let mut found = None;
         for slot in below.slot.0 + 1..above.slot.0 {
             // The batch tells whether the slot added entries.
-            let count = self.read_batch_entries(slot)?.map_or(0, |added| added.len() as u64);
+            let count = self.read_batch(Slot(slot), &[])?.map_or(0, |added| added.len() as u64);
             if count > 0 && wanted >= next && wanted < next.plus(count) {
                 let count = u32::try_from(count).unwrap_or(u32::MAX);
                 found = Some(IndexExtent { first: next, slot: Slot(slot), count, skipped: Vec::new() });
@@ -196,24 +221,6 @@ impl IndexReader {
             next = next.plus(count);
         }
         Ok(found.filter(|_| next == above.first))
-    }
-
-    /// Returns all entries of a slot's batch.
-    fn read_batch_entries(&mut self, slot: u64) -> Result<Option<Vec<LogEntry>>, StorageError> {
-        let cluster = self.cluster;
-        let read = |tables: &Tables| {
-            let record = match tables.records.get(slot)? {
-                Some(record) if cluster.is_some_and(|cluster| record.is_intact(cluster)) => record,
-                None if !tables.db.is_damaged() => return Ok(None),
-                _ => return Err(StorageError::DamagedRecord { slot: Slot(slot) }),
-            };
-            Ok(Some(entries_added(record.value, &[]).map_err(|e| StorageError::damaged("a value", e))?))
-        };
-        let found = self.search(|summary| (summary.slots.first..=summary.slots.last).contains(&slot), read);
-        match found {
-            Err(StorageError::File { .. }) => Err(StorageError::DamagedRecord { slot: Slot(slot) }),
-            found => Ok(found?.map(|(_, added)| added)),
-        }
     }
 }
 
@@ -242,10 +249,15 @@ impl Tables {
     }
 }
 
-fn tables(summary: Summary, db: Db, transaction: &ReadTransaction) -> Result<Tables, StorageError> {
+fn tables(
+    summary: Summary,
+    db: Db,
+    transaction: &ReadTransaction,
+    cluster: Option<ClusterId>,
+) -> Result<Tables, StorageError> {
     Ok(Tables {
         summary,
-        records: RecordTable::open(transaction)?,
+        records: RecordTable::open(transaction, cluster)?,
         extents: transaction.open_table(EXTENTS)?,
         skipped: transaction.open_table(SKIPPED)?,
         db,
@@ -359,54 +371,26 @@ impl LogReader {
         Ok(found)
     }
 
-    /// Returns the entries at the first of these indexes: about `bytes` of them, but at least one. Adjacent indexes of one
-    /// slot share a read of its record. The caller must know of each what [`LogReader::entries`] requires.
-    /// `on_sparse` gets the first index and all entries of each slot of which less than half was wanted.
+    /// Returns the entries at the first of these indexes: about `bytes` of them, but at least one. It reads only the pages
+    /// that have them. The caller must know of each what [`LogReader::entries`] requires.
     ///
     /// # Errors
     /// As for [`LogReader::entries`].
-    pub fn entries_at(
-        &self,
-        mut indexes: &[Index],
-        bytes: usize,
-        mut on_sparse: impl FnMut(Index, &[LogEntry]),
-    ) -> Result<Vec<LogEntry>, StorageError> {
+    pub fn entries_at(&self, indexes: &[Index], bytes: usize) -> Result<Vec<LogEntry>, StorageError> {
         if let (Some(mover), Some(last)) = (self.mover.upgrade(), indexes.iter().max()) {
             mover.move_through(*last)?;
         }
         let mut reader = IndexReader::new(layout(&self.layout))?;
-        let (mut found, mut total) = (Vec::new(), 0);
-        while let Some(next) = indexes.first() {
-            let read = reader
-                .locate_extent(*next)
-                .and_then(|extent| Ok((reader.read_added_entries(&extent)?, extent.first)));
-            let (added, first) = match read {
+        let (mut found, mut left) = (Vec::new(), bytes.max(1));
+        while found.len() < indexes.len() && left > 0 {
+            let more = match reader.read_entries_at(&indexes[found.len()..], left) {
                 // Return what can be read first; the next call reports the error.
-                Err(_) if !found.is_empty() => return Ok(found),
+                Err(_) if !found.is_empty() => break,
                 read => read?,
             };
-            let in_slot = |index: &Index| added.get(usize::try_from(index.0.checked_sub(first.0)?).ok()?);
-            if 2 * indexes.iter().map_while(in_slot).count() < added.len() {
-                on_sparse(first, &added);
-            }
-            while let Some(logged) = indexes.first().and_then(in_slot) {
-                total += logged.entry.size();
-                // A clone would keep the whole record in memory.
-                found.push(LogEntry { time: logged.time, entry: logged.entry.copied() });
-                indexes = &indexes[1..];
-                if total >= bytes {
-                    return Ok(found);
-                }
-            }
+            left = left.saturating_sub(more.iter().map(|logged| logged.entry.size()).sum());
+            found.extend(more);
         }
         Ok(found)
     }
-}
-
-pub(crate) fn cluster(transaction: &ReadTransaction) -> Result<Option<ClusterId>, StorageError> {
-    let meta = transaction.open_table(META)?;
-    let Some(sealed) = meta.get(name::GENESIS)? else { return Ok(None) };
-    let genesis = encoding::unseal(name::GENESIS, sealed.value())?;
-    let genesis = Genesis::decode(Bytes::copy_from_slice(genesis));
-    Ok(Some(genesis.map_err(|e| StorageError::damaged("the genesis", e))?.cluster))
 }

@@ -4,8 +4,9 @@
 use crate::StorageError;
 use crate::encoding::{self, EXTENTS, ExtentRecord, META, RECORD_HEADER_BYTES, SKIPPED, name};
 use crate::load::snapshot;
-use crate::read::{LogReader, cluster};
+use crate::read::LogReader;
 use crate::segment::layout::{CurrentSegment, Layout, layout};
+use crate::segment::records::cluster;
 use crate::segment::{file_name, trim_through, with_file_name};
 use crate::view::View;
 use bytes::Bytes;

@@ -2,22 +2,23 @@
 
 use crate::StorageError;
 use crate::encoding::{
-    self, EXTENTS, META, PEERS, RECORD_HEADER_BYTES, RECORDS, SKIPPED, SNAPSHOTS, Summary, name,
-    peer_checksum, seal,
+    self, EXTENTS, META, PEERS, RECORD_HEADER_BYTES, SKIPPED, SNAPSHOTS, Summary, name, peer_checksum, seal,
 };
 use crate::segment::contents::IndexExtent;
 use crate::segment::read_meta_values;
+use crate::segment::records::RecordWriter;
 use crate::snapshot_parts;
 use bytes::Bytes;
 use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata, Table, WriteTransaction};
 use std::collections::BTreeMap;
-use synod_paxos::{Ballot, Slot, Write, WriteCounter};
+use synod_paxos::{Ballot, ClusterId, Slot, Write, WriteCounter};
 
 /// The writer's manifest of segments and snapshots, which each transaction updates.
 #[derive(Clone, Debug)]
 pub(crate) struct Manifest {
     pub(crate) summary: Summary,
-    pub(crate) has_genesis: bool,
+    /// The cluster, once its genesis is stored.
+    pub(crate) cluster: Option<ClusterId>,
     /// The number of the segment that has each snapshot, by slot.
     pub(crate) snapshots: BTreeMap<u64, u64>,
     pub(crate) older: Vec<Summary>,
@@ -71,11 +72,9 @@ impl Manifest {
                 Write::Record(record) => {
                     let records = match &mut records {
                         Some(records) => records,
-                        none => none.insert(transaction.open_table(RECORDS)?),
+                        none => none.insert(RecordWriter::open(transaction)?),
                     };
-                    let mut space =
-                        records.insert_reserve(record.slot.0, RECORD_HEADER_BYTES + record.value.len())?;
-                    encoding::write_record(record, space.as_mut());
+                    records.put(record, self.cluster)?;
                     self.summary.add_record(record.slot.0);
                     self.summary.bytes += (RECORD_HEADER_BYTES + record.value.len()) as u64;
                 }
@@ -109,7 +108,7 @@ impl Manifest {
                 }
                 Write::Genesis(genesis) => {
                     put(&mut meta, name::GENESIS, &genesis.encode())?;
-                    self.has_genesis = true;
+                    self.cluster = Some(genesis.cluster);
                 }
                 Write::Joined { cluster, digest } => {
                     put(&mut meta, name::JOINED, &encoding::encode_joined(*cluster, *digest))?;

@@ -4,17 +4,18 @@
 use crate::StorageError;
 use crate::encoding::{self, Span, Summary};
 use crate::segment::layout::{CurrentSegment, Layout, OlderSegment};
-use crate::segment::records::{RecordTable, RecordsFrom};
+use crate::segment::records::{self, RecordTable, RecordsFrom};
 use crate::segment::{Db, trim_through, with_file_name};
 use crate::wal::SlotRecords as Recent;
 use std::iter::Peekable;
 use std::sync::Arc;
 use synod_paxos::bounds::ITEM_BYTES;
-use synod_paxos::{Slot, SlotRecord};
+use synod_paxos::{ClusterId, Slot, SlotRecord};
 
 /// The records that were durable when the view was opened.
 pub struct View {
     records: RecordTable,
+    cluster: Option<ClusterId>,
     /// Records up to this slot are trimmed, even if they are not deleted yet.
     trim_through: Slot,
     /// Records that were not in the database yet.
@@ -105,7 +106,8 @@ impl View {
     pub(crate) fn open_with_recent(layout: Arc<Layout>, recent: Arc<Recent>) -> Result<View, StorageError> {
         let transaction = layout.current.db.begin_read()?;
         let trim_through = trim_through(&transaction)?;
-        Ok(View { records: RecordTable::open(&transaction)?, trim_through, recent, layout })
+        let cluster = records::cluster(&transaction)?;
+        Ok(View { records: RecordTable::open(&transaction, cluster)?, cluster, trim_through, recent, layout })
     }
 
     /// Returns records in ascending order from `from` on: about `bytes` of them, but at least one record if there
@@ -238,7 +240,7 @@ impl View {
 
     fn source(&self, older: &Arc<OlderSegment>, from: u64) -> Result<SegmentRecords, StorageError> {
         let db = self.layout.open(older)?;
-        let table = RecordTable::open(&db.begin_read()?)?;
+        let table = RecordTable::open(&db.begin_read()?, self.cluster)?;
         SegmentRecords::new(&older.summary, db, &table, from)
     }
 }

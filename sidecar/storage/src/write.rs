@@ -1,9 +1,10 @@
 //! The database writer: each commit is one transaction in the newest segment.
 
-use crate::encoding::{self, EXTENTS, META, RECORDS, SKIPPED, SNAPSHOTS, Summary, name};
+use crate::encoding::{self, EXTENTS, META, SKIPPED, SNAPSHOTS, Summary, name};
 use crate::files::explain_io_error;
 use crate::segment::contents::{IndexExtent, summarize_damaged};
 use crate::segment::layout::{CurrentLayout, CurrentSegment, Layout, OlderSegment, layout};
+use crate::segment::records::RecordWriter;
 use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{Db, Segment, begin};
 use crate::transaction::{Manifest, Meta, copy_member_state, put};
@@ -68,7 +69,7 @@ impl RedbStorage {
 
     /// Whether commits should go through a WAL. A member without a log commits too rarely to need one.
     pub(crate) fn needs_wal(&self) -> bool {
-        self.manifest.has_genesis
+        self.manifest.cluster.is_some()
     }
 
     /// Records that the next commit contains the WAL's records up to this one.
@@ -227,7 +228,7 @@ impl RedbStorage {
             return Err(StorageError::damaged("the draft", "a closed segment has records after its state"));
         }
         let transaction = begin(&self.current.database)?;
-        transaction.open_table(RECORDS)?.retain_in(next.., |_, _| false)?;
+        RecordWriter::open(&transaction)?.truncate(next)?;
         transaction.open_table(SKIPPED)?.retain_in(next.., |_, _| false)?;
         transaction.open_table(SNAPSHOTS)?.retain_in(next.., |_, _| false)?;
         transaction.open_table(EXTENTS)?.retain_in(state.last_index().next().0.., |_, _| false)?;
@@ -249,7 +250,7 @@ impl RedbStorage {
     fn publish(&mut self, manifest: Manifest, next: Option<Segment>) {
         let same = next.is_none() && manifest.older.len() == self.manifest.older.len();
         self.manifest = manifest;
-        if self.manifest.has_genesis {
+        if self.manifest.cluster.is_some() {
             next.as_ref().unwrap_or(&self.current).file_state.store_checksums_on_close();
         }
         if same {

@@ -49,7 +49,6 @@ async fn batched_loads_return_whole_streams_from_every_tier() {
     member.kill();
     member.start();
     model.append_to_each(&client, 10).await;
-    // A lone load fills the cache of slots.
     model.check(&client, 7).await;
     join_all((0..2 * STREAMS).map(|stream| model.check(&client, stream % STREAMS))).await;
 

@@ -24,7 +24,6 @@ mod folder;
 mod footer;
 mod fuzzing;
 mod lookup;
-mod memory;
 mod postings;
 mod reader;
 mod records;
@@ -41,7 +40,6 @@ pub use fuzzing::check_decoders;
 pub use lookup::{
     FileCompactor, FileIndex, FileSource, LOOKUP_FOLDER, LastEntry, NameIndex, NameKind, NamePart, RunCheck,
 };
-pub use memory::MemoryBlock;
 pub use reader::{BlockLocation, DataSource, FileReader};
 pub use records::TypeSummary;
 pub use writer::{FileWriter, WriteOptions};

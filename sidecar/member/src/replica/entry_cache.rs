@@ -7,7 +7,6 @@
 use super::entry_messages::encode_entry;
 use super::files::applied::AppliedHistory;
 use super::memory_budget::MemoryBudget;
-use super::slot_cache::SlotCache;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -20,10 +19,10 @@ use synod_log::value::{Entry, LogEntry};
 use synod_paxos::{Applied, Index, Slot, Time};
 use tokio::sync::watch;
 
-/// Payload bytes above which the oldest durable slots are evicted.
-const MAX_BYTES: usize = 8 << 20;
-/// Entries above which the oldest durable slots are evicted.
-const MAX_ENTRIES: usize = 65_536;
+/// The memory of a cached entry, in bytes.
+fn memory_bytes(entry: &Entry) -> usize {
+    size_of::<Entry>() + entry.size()
+}
 
 /// How far this member has applied the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,7 +60,6 @@ struct Batch {
 struct CacheState {
     batches: VecDeque<Batch>,
     bytes: usize,
-    entries: usize,
 }
 
 /// The recently applied entries, shared between the driver, which writes, and the readers.
@@ -75,8 +73,8 @@ pub struct EntryCache {
     pub(crate) hasher: OnceLock<TermHasher>,
     /// Never older than `position`.
     pub(crate) history: AppliedHistory,
-    /// Older slots that were read from the disk.
-    pub(crate) slots: SlotCache,
+    /// The memory above which the oldest durable slots are evicted, in bytes.
+    max_bytes: usize,
     /// The states of streams at `position`. Neither that nor `history` advances while this is locked.
     pub(crate) streams: Mutex<StreamCache>,
 }
@@ -92,7 +90,7 @@ impl EntryCache {
             trimmed: AtomicU64::new(first.previous().0),
             hasher: OnceLock::new(),
             history: AppliedHistory::default(),
-            slots: SlotCache::new(budget.slots()),
+            max_bytes: budget.recent_entries(),
             streams: Mutex::new(streams),
         }
     }
@@ -112,7 +110,6 @@ impl EntryCache {
         let mut streams = self.streams.lock();
         streams.reset(position.index);
         *self.state.lock() = CacheState::default();
-        self.slots.trim(position.index);
         self.trimmed.store(position.index.0, Ordering::Release);
         self.position.send_replace(position);
     }
@@ -137,7 +134,6 @@ impl EntryCache {
     /// Records that the log was trimmed through `index`.
     pub(crate) fn trim(&self, index: Index) {
         self.trimmed.fetch_max(index.0, Ordering::Release);
-        self.slots.trim(index);
     }
 
     /// The index after the last one that the default retention has removed.
@@ -180,8 +176,7 @@ impl EntryCache {
                     entries = entries.iter().map(Entry::copied).collect();
                 }
                 index = index.plus(entries.len() as u64);
-                state.entries += entries.len();
-                state.bytes += entries.iter().map(Entry::size).sum::<usize>();
+                state.bytes += entries.iter().map(memory_bytes).sum::<usize>();
                 state.batches.push_back(Batch { slot, first, time, entries });
             }
         }
@@ -193,23 +188,21 @@ impl EntryCache {
         self.state.lock().batches.front().is_some_and(|oldest| oldest.first <= index)
     }
 
-    /// Whether the cache exceeds one of its bounds.
+    /// Whether the cache exceeds its share of the memory budget.
     pub(crate) fn is_over_limit(&self) -> bool {
-        let state = self.state.lock();
-        state.bytes > MAX_BYTES || state.entries > MAX_ENTRIES
+        self.state.lock().bytes > self.max_bytes
     }
 
-    /// Evicts the oldest slots down to three quarters of the bounds, but none above `durable`.
+    /// Evicts the oldest slots down to three quarters of that share, but none above `durable`.
     pub(crate) fn evict(&self, durable: Slot) {
         let mut state = self.state.lock();
-        while state.bytes > MAX_BYTES / 4 * 3 || state.entries > MAX_ENTRIES / 4 * 3 {
+        while state.bytes > self.max_bytes / 4 * 3 {
             match state.batches.front() {
                 Some(batch) if batch.slot <= durable => {}
                 _ => break,
             }
             if let Some(batch) = state.batches.pop_front() {
-                state.entries -= batch.entries.len();
-                state.bytes -= batch.entries.iter().map(Entry::size).sum::<usize>();
+                state.bytes -= batch.entries.iter().map(memory_bytes).sum::<usize>();
             }
         }
     }

@@ -39,13 +39,18 @@ impl MemoryBudget {
         (16 << 20).clamp(self.0 / 4, self.0 / 2)
     }
 
-    /// For unsealed slots. A miss here decodes a whole batch for one entry. The upper limit is the default distance between two seals.
-    pub(crate) fn slots(self) -> usize {
-        (self.0 / 8 * 3).min(64 << 20)
+    /// For the newest entries, which subscribers, the indexer and workers read.
+    pub(crate) fn recent_entries(self) -> usize {
+        (self.0 / 8).min(16 << 20)
+    }
+
+    /// For the encoded pages that subscribers share.
+    pub(crate) fn pages(self) -> usize {
+        (self.0 / 8).min(2 << 20)
     }
 
     /// For the stream cache. Streams grow, and leave holes in the heap, for which a fifth of its share is set aside.
     pub(crate) fn streams(self) -> usize {
-        (self.0 - self.history_blocks() - self.slots()) / 5 * 4
+        (self.0 - self.history_blocks() - self.recent_entries() - self.pages()) / 5 * 4
     }
 }

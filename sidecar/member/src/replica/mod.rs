@@ -9,6 +9,5 @@ pub mod log_view;
 pub mod memory_budget;
 pub(crate) mod page_cache;
 pub mod shared;
-pub(crate) mod slot_cache;
 pub mod tag_index;
 pub mod telemetry;

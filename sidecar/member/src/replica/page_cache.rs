@@ -8,8 +8,6 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use synod_paxos::Index;
 
-/// Size above which the pages with the lowest indexes are evicted, in bytes.
-const MAX_BYTES: usize = 2 << 20;
 /// Approximate memory that a page takes besides its own bytes.
 const PAGE_OVERHEAD: usize = 128;
 
@@ -18,13 +16,19 @@ struct State {
     /// The last index and the encoding of each page, by its first index.
     pages: BTreeMap<Index, (Index, Bytes)>,
     bytes: usize,
+    /// Size above which the pages with the lowest indexes are evicted.
+    max_bytes: usize,
 }
 
 /// The encoded pages of one log.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct PageCache(Mutex<State>);
 
 impl PageCache {
+    pub(crate) fn new(max_bytes: usize) -> PageCache {
+        PageCache(Mutex::new(State { max_bytes, ..State::default() }))
+    }
+
     /// Returns consecutive pages that begin at `from` and end at `through` or before, and their last index. They exceed
     /// `max_bytes` only if the first one does. If there is none, the error is the index up to which to read instead.
     pub fn get(&self, from: Index, through: Index, max_bytes: usize) -> Result<(Vec<Bytes>, Index), Index> {
@@ -55,7 +59,7 @@ impl PageCache {
         }
         state.bytes += page.len() + PAGE_OVERHEAD;
         state.pages.insert(first, (last, page));
-        while state.bytes > MAX_BYTES
+        while state.bytes > state.max_bytes
             && let Some((_, (_, evicted))) = state.pages.pop_first()
         {
             state.bytes -= evicted.len() + PAGE_OVERHEAD;
@@ -67,8 +71,10 @@ impl PageCache {
 mod tests {
     use super::*;
 
+    const MAX_BYTES: usize = 2 << 20;
+
     fn cache_of(ranges: &[(u64, u64)], bytes: usize) -> PageCache {
-        let cache = PageCache::default();
+        let cache = PageCache::new(MAX_BYTES);
         for (first, last) in ranges {
             cache.insert(Index(*first), Index(*last), vec![*first as u8; bytes].into());
         }

@@ -249,7 +249,7 @@ impl Offline {
                         report.damaged.push(format!("slot {slot} in {}: {why}", file_name(number)));
                     }
                 }
-                check_extents(transaction, state.trim_through, &file_name(number), &mut report)
+                check_extents(cluster, transaction, state.trim_through, &file_name(number), &mut report)
             });
             note_damage(read, &mut report)?;
         }
@@ -364,7 +364,7 @@ fn check_records(
     report: &mut CheckReport,
 ) -> Result<Vec<(u64, String)>, StorageError> {
     let mut damaged = Vec::new();
-    for record in RecordTable::open(transaction)?.from(trim_through.0 + 1)? {
+    for record in RecordTable::open(transaction, cluster)?.from(trim_through.0 + 1)? {
         let record = record?;
         step();
         report.records += 1;
@@ -394,12 +394,13 @@ fn decode_valid_state(bytes: &Bytes) -> Result<SystemState, Box<dyn std::error::
 
 /// Checks the checksum of each extent, and compares it with its record if that is in the same segment.
 fn check_extents(
+    cluster: Option<ClusterId>,
     transaction: &ReadTransaction,
     trim_through: Slot,
     file: &str,
     report: &mut CheckReport,
 ) -> Result<(), StorageError> {
-    let (extents, records) = (transaction.open_table(EXTENTS)?, RecordTable::open(transaction)?);
+    let (extents, records) = (transaction.open_table(EXTENTS)?, RecordTable::open(transaction, cluster)?);
     let skipped = transaction.open_table(SKIPPED)?;
     for extent in extents.iter()? {
         let (first, stored) = extent?;

@@ -18,8 +18,17 @@ pub struct IndexExtent {
     pub slot: Slot,
     /// Number of entries, at least one.
     pub count: u32,
-    /// Positions in the batch of calls whose entries were not added.
+    /// The entries that were not added: their positions among those of the batch, ascending from 0.
     pub skipped: Vec<u32>,
+}
+
+impl IndexExtent {
+    /// The position of an entry among those of the batch; `None` if this slot did not add it.
+    pub(crate) fn position_of(&self, index: Index) -> Option<u32> {
+        let offset =
+            u32::try_from(index.0.checked_sub(self.first.0)?).ok().filter(|offset| *offset < self.count)?;
+        Some(self.skipped.iter().fold(offset, |position, skipped| position + u32::from(*skipped <= position)))
+    }
 }
 
 /// The lists in a segment's meta values: the number up to which all segments are closed, the older segments,

@@ -4,6 +4,7 @@
 pub(crate) mod checksums;
 pub(crate) mod contents;
 pub(crate) mod layout;
+pub(crate) mod pieces;
 pub(crate) mod records;
 mod sparse;
 pub(crate) mod worker;
@@ -266,6 +267,7 @@ fn create_segment(files: &Arc<dyn Files>, number: u64) -> Result<Segment, Storag
     {
         // Create all tables, so that later code may rely on them.
         transaction.open_table(RECORDS)?;
+        transaction.open_table(encoding::PIECES)?;
         transaction.open_table(PEERS)?;
         transaction.open_table(encoding::EXTENTS)?;
         transaction.open_table(encoding::SKIPPED)?;

@@ -95,7 +95,7 @@ impl Entry {
         let mut extents = Vec::new();
         for _ in 0..r.length("extents", bound, 24)? {
             let (first, slot, count) = (Index(r.u64()?), Slot(r.u64()?), r.u32()?);
-            let skipped = r.length("skipped calls", bound, 4)?;
+            let skipped = r.length("skipped entries", bound, 4)?;
             let skipped = (0..skipped).map(|_| r.u32()).collect::<Result<_, _>>()?;
             extents.push(IndexExtent { first, slot, count, skipped });
         }

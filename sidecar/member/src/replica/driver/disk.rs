@@ -68,7 +68,7 @@ pub(crate) enum DiskEvent {
 /// A request to the reader.
 #[derive(Debug)]
 pub(super) enum ViewJob {
-    Open(ViewId, View),
+    Open(ViewId, Box<View>),
     Read { view: ViewId, from: Slot, bytes: usize },
     Close(ViewId),
     Snapshot { slot: Slot, reader: LogReader },
@@ -134,7 +134,7 @@ pub(super) fn start_view_reader(
         let mut views: BTreeMap<ViewId, View> = BTreeMap::new();
         for job in jobs {
             match job {
-                ViewJob::Open(id, view) => drop(views.insert(id, view)),
+                ViewJob::Open(id, view) => drop(views.insert(id, *view)),
                 ViewJob::Close(id) => drop(views.remove(&id)),
                 ViewJob::Snapshot { slot, reader } => {
                     let read = reader.snapshot(slot);

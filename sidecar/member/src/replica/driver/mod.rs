@@ -226,7 +226,7 @@ impl Driver {
             cache: cache.clone(),
             tag_index: TagIndex::new(cache.clone(), metrics.clone()),
             history_store: HistoryStore::open(&reader.data_dir(), budget, metrics.clone())?,
-            page_cache: PageCache::default(),
+            page_cache: PageCache::new(budget.pages()),
             recovered_index: node.status(clock::now()).last_index,
             checkpoints: checkpoints.subscribe(),
             summary: summary.subscribe(),
@@ -529,7 +529,7 @@ impl Driver {
                 }
                 Output::Persist(batch) => batches.push(batch),
                 Output::OpenView { view } => match self.reader.view() {
-                    Ok(open) => self.view(ViewJob::Open(view, open)),
+                    Ok(open) => self.view(ViewJob::Open(view, Box::new(open))),
                     Err(error) => tracing::error!(%error, "the log cannot be read now"),
                 },
                 Output::ReadView { view, from, bytes } => self.view(ViewJob::Read { view, from, bytes }),

@@ -72,7 +72,7 @@ impl Handle {
     }
 
     /// Returns the entries at these applied indexes, and ends after about `bytes`, with one entry at least. If they are sorted,
-    /// each slot's record is read once. It does not wait for the repair of a damaged record.
+    /// each page is read once. It does not wait for the repair of a damaged record.
     pub(crate) async fn try_entries_at(
         &self,
         indexes: &[Index],
@@ -86,8 +86,7 @@ impl Handle {
                 None => {
                     let following = rest.iter().take_while(|index| cached(**index).is_none());
                     let stored: Arc<[Index]> = std::iter::once(next).chain(following).copied().collect();
-                    let cache = self.0.cache.clone();
-                    self.read_stored(move |reader| cache.slots.entries_at(reader, &stored, left)).await?
+                    self.read_stored(move |reader| reader.entries_at(&stored, left)).await?
                 }
             };
             if more.is_empty() {
