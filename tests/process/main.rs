@@ -12,6 +12,7 @@ mod common;
 mod connections;
 mod consumers;
 mod coordination;
+mod costs;
 mod damaged_records;
 mod deletion;
 mod dialling;
