@@ -252,7 +252,7 @@ proptest! {
     }
 }
 
-/// docs: reliability.md, faults 4 and 6: a damaged record is reported, never served.
+/// docs: reference/reliability.md, faults 4 and 6: a damaged record is reported, never served.
 #[test]
 fn a_damaged_record_is_never_served() {
     let dir = tempfile::tempdir().unwrap();

@@ -125,7 +125,8 @@ impl Remote {
         self.hash("key", key).to_vec().into()
     }
 
-    /// Retention keeps an entry until it is due, so the limit of the grant's hold applies to delays (docs: decisions/0171).
+    /// Retention keeps an entry until it is due, so the limit of the grant's hold applies to delays
+    /// (docs: design/time.md, "Timers").
     fn check_delays(&self, entries: &[EntryView<'_>]) -> Result<()> {
         let Some(limit) = self.principal.grant.quota.retention_hold() else { return Ok(()) };
         let delay = |entry: &EntryView<'_>| match entry.due.as_ref()? {

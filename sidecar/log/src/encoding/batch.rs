@@ -1,4 +1,4 @@
-//! The encoding of the commands of a batch, and of a forwarded command (docs: decisions/0138).
+//! The encoding of the commands of a batch, and of a forwarded command (docs: design/performance.md, "Compact batches").
 //!
 //! ```text
 //!   list of all entries | number of commands | command | command | ...
