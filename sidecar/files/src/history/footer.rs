@@ -2,6 +2,7 @@
 
 use crate::history::block::{Pointer, checksum};
 use crate::history::table::Table;
+use crate::history::table_set::TableSet;
 use bytes::Bytes;
 use synod_log::Index;
 use synod_log::encoding::{DecodeError, Reader, Writer};
@@ -18,13 +19,7 @@ pub(crate) struct Footer {
     pub(crate) data_bytes: u64,
     /// The length of the whole file.
     pub(crate) length: u64,
-    pub(crate) blocks: Table,
-    pub(crate) postings: Table,
-    pub(crate) filters: Table,
-    pub(crate) streams: Table,
-    pub(crate) types: Table,
-    pub(crate) times: Table,
-    pub(crate) tombstones: Table,
+    pub(crate) tables: TableSet,
 }
 
 impl Footer {
@@ -34,9 +29,8 @@ impl Footer {
         [MAGIC, self.range.after.0, self.range.through.0, self.data_bytes, self.length]
             .into_iter()
             .for_each(|n| w.u64(n));
-        for table in
-            [self.blocks, self.postings, self.filters, self.streams, self.types, self.times, self.tombstones]
-        {
+        let TableSet { blocks, postings, filters, streams, types, times, tombstones } = self.tables;
+        for table in [blocks, postings, filters, streams, types, times, tombstones] {
             let root = table.root.unwrap_or_default();
             w.u64(root.offset);
             w.u64(root.length);
@@ -59,17 +53,7 @@ impl Footer {
         };
         let (blocks, postings, filters, streams, types) = (table()?, table()?, table()?, table()?, table()?);
         let (times, tombstones) = (table()?, table()?);
-        r.end().map(|()| Footer {
-            range,
-            data_bytes,
-            length,
-            blocks,
-            postings,
-            filters,
-            streams,
-            types,
-            times,
-            tombstones,
-        })
+        let tables = TableSet { blocks, postings, filters, streams, types, times, tombstones };
+        r.end().map(|()| Footer { range, data_bytes, length, tables })
     }
 }

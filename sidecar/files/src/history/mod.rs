@@ -15,6 +15,7 @@
 //! Every function may block.
 
 mod block;
+mod builder;
 mod cache;
 mod columns;
 mod decompress;
@@ -24,11 +25,12 @@ mod folder;
 mod footer;
 mod fuzzing;
 mod lookup;
+mod merge;
 mod postings;
 mod reader;
 mod records;
-mod sorter;
 mod table;
+mod table_set;
 mod writer;
 
 pub use crate::index::Direction;

@@ -5,7 +5,7 @@ use crate::history::block::{Access, Block, BlockReader, BlockWriter};
 use crate::history::error::Error;
 use crate::history::footer::Footer;
 use crate::history::records::BlockRecord;
-use crate::history::table::{Table, TableWriter};
+use crate::history::table::{RecordWriter, Table, TableWriter};
 use crate::index::{BloomFilter, Direction, Posting, PostingSource, Span, TermBlock, TermCursor};
 use bytes::Bytes;
 use std::io::Write;
@@ -31,30 +31,42 @@ impl Block for BloomFilter {
     }
 }
 
-/// Writes sorted postings, and returns their table and that of the filters.
-pub(crate) fn write_postings<W: Write>(
-    sorted: impl Iterator<Item = Result<Posting, Error>>,
-    out: &mut BlockWriter<W>,
-) -> Result<(Table, Table), Error> {
-    let (mut postings, mut filters, mut terms) = (TableWriter::new(), TableWriter::new(), Vec::new());
-    let mut write_filter = |terms: &mut Vec<u64>, out: &mut BlockWriter<W>| {
-        let Some(&last) = terms.last() else { return Ok(()) };
-        let mut filter = BloomFilter::with_capacity(terms.len() as u64);
-        terms.drain(..).for_each(|term| filter.insert(filter_key(term)));
-        filters.push(BlockRecord { last, block: out.append(filter.bytes())? }, out)
-    };
-    for posting in sorted {
-        let posting = posting?;
-        if terms.last() != Some(&posting.term) {
-            if terms.len() == FILTER_TERMS {
-                write_filter(&mut terms, out)?;
-            }
-            terms.push(posting.term);
-        }
-        postings.push(posting, out)?;
+/// Writes the table of postings, and that of their filters.
+#[derive(Default)]
+pub(crate) struct PostingWriter {
+    postings: TableWriter<Posting>,
+    filters: TableWriter<BlockRecord>,
+    /// The distinct terms since the last filter.
+    terms: Vec<u64>,
+}
+
+impl PostingWriter {
+    fn write_filter(&mut self, out: &mut BlockWriter<impl Write>) -> Result<(), Error> {
+        let Some(&last) = self.terms.last() else { return Ok(()) };
+        let mut filter = BloomFilter::with_capacity(self.terms.len() as u64);
+        self.terms.drain(..).for_each(|term| filter.insert(filter_key(term)));
+        self.filters.push(BlockRecord { last, block: out.append(filter.bytes())? }, out)
     }
-    write_filter(&mut terms, out)?;
-    Ok((postings.finish(out)?, filters.finish(out)?))
+}
+
+impl RecordWriter for PostingWriter {
+    type Record = Posting;
+    type Roots = (Table, Table);
+
+    fn push(&mut self, posting: Posting, out: &mut BlockWriter<impl Write>) -> Result<(), Error> {
+        if self.terms.last() != Some(&posting.term) {
+            if self.terms.len() == FILTER_TERMS {
+                self.write_filter(out)?;
+            }
+            self.terms.push(posting.term);
+        }
+        self.postings.push(posting, out)
+    }
+
+    fn finish(mut self, out: &mut BlockWriter<impl Write>) -> Result<(Table, Table), Error> {
+        self.write_filter(out)?;
+        Ok((self.postings.finish(out)?, self.filters.finish(out)?))
+    }
 }
 
 /// A file as the source of a search.
@@ -66,7 +78,8 @@ pub(crate) struct PostingReader<'a> {
 impl PostingReader<'_> {
     fn may_contain(&self, term: u64) -> Result<bool, Error> {
         let is_before = |record: &BlockRecord| record.last < term;
-        let found = self.footer.filters.seek(self.blocks, Direction::Forward, Access::Lookup, is_before)?;
+        let found =
+            self.footer.tables.filters.seek(self.blocks, Direction::Forward, Access::Lookup, is_before)?;
         let Some(found) = found else { return Ok(false) };
         Ok(self
             .blocks
@@ -86,7 +99,8 @@ impl PostingSource for PostingReader<'_> {
         cursor.seek_in_blocks(rest, |from| {
             let bound = Posting { term, index: from + u64::from(direction == Direction::Backward) };
             let is_before = |posting: &Posting| *posting < bound;
-            let found = self.footer.postings.seek(self.blocks, direction, Access::Lookup, is_before)?;
+            let found =
+                self.footer.tables.postings.seek(self.blocks, direction, Access::Lookup, is_before)?;
             let records = found.as_ref().map_or(&[][..], |found| &found.leaf.records);
             let start = records.partition_point(|posting| posting.term < term);
             let end = records.partition_point(|posting| posting.term <= term);

@@ -108,7 +108,11 @@ impl FileReader {
             Direction::Forward => start.0.saturating_sub(1),
             Direction::Backward => self.find_block(start)?.map_or(u64::MAX, |record| record.last),
         };
-        Ok(self.footer.blocks.records(&self.blocks, direction, |record: &BlockRecord| record.last <= before))
+        Ok(self
+            .footer
+            .tables
+            .blocks
+            .records(&self.blocks, direction, |record: &BlockRecord| record.last <= before))
     }
 
     /// The blocks that a scan from this index reads. Forwards, the first is the one that [`FileReader::entry`] reads.
@@ -129,14 +133,16 @@ impl FileReader {
     /// If they are unreadable or damaged.
     pub fn time_from(&self, index: Index) -> Result<Option<(Index, Option<Time>)>, Error> {
         let is_before = |record: &TimeRecord| record.last < index;
-        let found = self.footer.times.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
+        let found =
+            self.footer.tables.times.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
         Ok(found.map(|found| (found.record().last, found.record().time)))
     }
 
     /// The block that has this index, or else the next one.
     fn find_block(&self, index: Index) -> Result<Option<BlockRecord>, Error> {
         let is_before = |record: &BlockRecord| record.last < index.0;
-        let found = self.footer.blocks.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
+        let found =
+            self.footer.tables.blocks.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
         Ok(found.map(|found| *found.record()))
     }
 
@@ -199,7 +205,8 @@ impl FileReader {
 
     /// The distinct terms, ascending.
     pub(crate) fn terms(&self) -> impl Iterator<Item = Result<u64, Error>> + use<> {
-        let postings = self.footer.postings.records(&self.blocks, Direction::Forward, |_: &Posting| false);
+        let postings =
+            self.footer.tables.postings.records(&self.blocks, Direction::Forward, |_: &Posting| false);
         let mut previous = None;
         postings.filter_map(move |posting| match posting {
             Ok(Posting { term, .. }) => (previous.replace(term) != Some(term)).then_some(Ok(term)),
@@ -210,6 +217,7 @@ impl FileReader {
     /// The streams whose tags are `from` or greater, ascending.
     pub fn streams(&self, from: &str) -> impl Iterator<Item = Result<StreamSummary, Error>> + use<> {
         self.footer
+            .tables
             .streams
             .records(&self.blocks, Direction::Forward, |record: &StreamSummary| *record.tag < *from)
     }
@@ -218,6 +226,7 @@ impl FileReader {
     pub fn types(&self, from: &str) -> impl Iterator<Item = Result<TypeSummary, Error>> + use<> {
         let records =
             self.footer
+                .tables
                 .types
                 .records(&self.blocks, Direction::Forward, |record: &StreamSummary| *record.tag < *from);
         records.map(|record| {
@@ -228,10 +237,11 @@ impl FileReader {
     /// The tombstones of all kinds up to an index, newest first. They are from the tables, and have only their tags and markers.
     pub fn tombstones(&self, through: Index) -> impl Iterator<Item = Result<(Index, Entry), Error>> + use<> {
         let blocks = self.blocks.clone();
-        let records =
-            self.footer
-                .tombstones
-                .records(&blocks, Direction::Backward, |record: &TombstoneRecord| record.index <= through);
+        let records = self.footer.tables.tombstones.records(
+            &blocks,
+            Direction::Backward,
+            |record: &TombstoneRecord| record.index <= through,
+        );
         records.map(move |record| {
             let TombstoneRecord { index, marker, tag } = record?;
             Ok((index, Entry::tombstone(&tag, marker).map_err(|error| blocks.damaged(error))?))

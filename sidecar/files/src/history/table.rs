@@ -76,18 +76,26 @@ impl<T: Record> Block for Node<T> {
     }
 }
 
+/// Writes one kind of record in order.
+pub(crate) trait RecordWriter: Default {
+    type Record;
+    /// The roots of what was written.
+    type Roots: Copy;
+
+    fn push(&mut self, record: Self::Record, out: &mut BlockWriter<impl Write>) -> Result<(), Error>;
+    fn finish(self, out: &mut BlockWriter<impl Write>) -> Result<Self::Roots, Error>;
+}
+
 /// Writes a table from its records in order. It holds one node of each height.
 pub(crate) struct TableWriter<T>(Vec<Node<T>>);
 
-impl<T: Record> TableWriter<T> {
-    pub(crate) fn new() -> TableWriter<T> {
+impl<T> Default for TableWriter<T> {
+    fn default() -> TableWriter<T> {
         TableWriter(Vec::new())
     }
+}
 
-    pub(crate) fn push(&mut self, record: T, out: &mut BlockWriter<impl Write>) -> Result<(), Error> {
-        self.node_with_room(0, out).map(|leaf| leaf.records.push(record))
-    }
-
+impl<T: Record> TableWriter<T> {
     fn node_with_room(
         &mut self,
         height: usize,
@@ -111,8 +119,17 @@ impl<T: Record> TableWriter<T> {
         parent.children.push(pointer);
         Ok(())
     }
+}
 
-    pub(crate) fn finish(mut self, out: &mut BlockWriter<impl Write>) -> Result<Table, Error> {
+impl<T: Record> RecordWriter for TableWriter<T> {
+    type Record = T;
+    type Roots = Table;
+
+    fn push(&mut self, record: T, out: &mut BlockWriter<impl Write>) -> Result<(), Error> {
+        self.node_with_room(0, out).map(|leaf| leaf.records.push(record))
+    }
+
+    fn finish(mut self, out: &mut BlockWriter<impl Write>) -> Result<Table, Error> {
         let mut height = 0;
         while height + 1 < self.0.len() {
             self.flush(height, out)?;
@@ -147,7 +164,7 @@ impl Table {
         mut records: impl Iterator<Item = Result<T, Error>>,
         out: &mut BlockWriter<impl Write>,
     ) -> Result<Table, Error> {
-        let mut writer = TableWriter::new();
+        let mut writer = TableWriter::default();
         records.try_for_each(|record| writer.push(record?, out))?;
         writer.finish(out)
     }

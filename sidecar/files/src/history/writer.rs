@@ -1,53 +1,58 @@
 //! Writes a file in one pass over its entries.
+//!
+//! The tables follow the entries, so a [`TableBuilder`] collects them meanwhile. Each time that it is full, it is spilled to a
+//! scratch file. The spilled tables are merged at the end.
 
-use crate::history::block::{BlockWriter, WriteCheck};
+use crate::history::block::{BlockReader, BlockWriter, WriteCheck};
+use crate::history::builder::TableBuilder;
+use crate::history::cache::Cache;
 use crate::history::entries::EntryBlockWriter;
 use crate::history::error::Error;
-use crate::history::folder::Import;
+use crate::history::folder::{Import, create_unfinished};
 use crate::history::footer::{FOOTER_BYTES, Footer};
-use crate::history::postings::write_postings;
-use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord};
-use crate::history::sorter::{Scratch, Sorter};
-use crate::history::table::Table;
+use crate::history::records::BlockRecord;
+use crate::history::table_set::{RecordSet, TableSet};
 use crate::index::Posting;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use synod_log::Index;
-use synod_log::history::{Content, Layout, Range, StreamSummary};
+use synod_log::history::{Content, Layout, Range};
 use synod_log::query::TermHasher;
-use synod_log::value::{Entry, LogEntry};
+use synod_log::value::LogEntry;
+use tempfile::NamedTempFile;
+
+/// The most spills in one merge, which holds a leaf of each of their tables.
+const FAN_IN: usize = 64;
+/// Memory for the branches of those tables.
+const SCRATCH_CACHE_BYTES: usize = 2 << 20;
 
 /// The resources of a writer. They do not affect the file's bytes.
 #[derive(Clone)]
 pub struct WriteOptions {
-    /// Memory for sorting the postings, and as much for the streams. More records go to a scratch file.
-    pub sort_bytes: usize,
+    /// Memory for the tables. When it is used up, they are spilled to a scratch file.
+    pub table_bytes: usize,
     /// Whether the write may continue.
     pub check: WriteCheck,
 }
 
 impl Default for WriteOptions {
     fn default() -> WriteOptions {
-        WriteOptions { sort_bytes: 4 << 20, check: Arc::new(|| Ok(())) }
+        WriteOptions { table_bytes: 10 << 20, check: Arc::new(|| Ok(())) }
     }
 }
 
 /// A file that is being written. It must be dropped after an error, which leaves nothing on the disk.
 pub struct FileWriter {
+    data_dir: PathBuf,
     range: Range,
     hasher: TermHasher,
+    options: WriteOptions,
     last: Index,
     out: BlockWriter<Import>,
     block: EntryBlockWriter,
-    scratch: Scratch,
-    blocks: Sorter<BlockRecord>,
-    postings: Sorter<Posting>,
-    streams: Sorter<StreamSummary>,
-    types: Sorter<StreamSummary>,
-    times: Sorter<TimeRecord>,
-    /// The record of the last entry, which the next one may extend.
-    time: Option<TimeRecord>,
-    tombstones: Sorter<TombstoneRecord>,
+    builder: TableBuilder,
+    /// Created by the first spill.
+    scratch: Option<Scratch>,
 }
 
 impl FileWriter {
@@ -61,21 +66,16 @@ impl FileWriter {
         hasher: TermHasher,
         options: WriteOptions,
     ) -> Result<FileWriter, Error> {
-        let WriteOptions { sort_bytes, check } = options;
         Ok(FileWriter {
+            data_dir: data_dir.to_owned(),
             range,
             hasher,
             last: range.after,
-            out: BlockWriter::new(Import::create(data_dir)?, data_dir, check.clone())?,
+            out: BlockWriter::new(Import::create(data_dir)?, data_dir, options.check.clone())?,
+            options,
             block: EntryBlockWriter::default(),
-            scratch: Scratch::new(data_dir, check),
-            blocks: Sorter::new(sort_bytes / 8),
-            postings: Sorter::new(sort_bytes),
-            streams: Sorter::new(sort_bytes),
-            types: Sorter::new(sort_bytes / 8),
-            times: Sorter::new(sort_bytes / 8),
-            time: None,
-            tombstones: Sorter::new(sort_bytes / 8),
+            builder: TableBuilder::default(),
+            scratch: None,
         })
     }
 
@@ -98,26 +98,17 @@ impl FileWriter {
             self.end_block()?;
         }
         self.block.push(index, logged);
-        let previous = self.time.replace(TimeRecord { last: index, time: logged.time });
-        if let Some(record) = previous.filter(|record| record.time != logged.time) {
-            self.times.push(record, &mut self.scratch)?;
+        self.builder.add_entry(index, logged);
+        if logged.entry.has_fields() {
+            let postings = &mut self.builder.postings;
+            logged
+                .entry
+                .for_each_term(self.hasher, |term| postings.add(Posting { term: term.0, index: index.0 }));
         }
-        if logged.entry.has_fields() { self.add_to_tables(index, &logged.entry) } else { Ok(()) }
-    }
-
-    fn add_to_tables(&mut self, index: Index, entry: &Entry) -> Result<(), Error> {
-        let scratch = &mut self.scratch;
-        let marker = entry.system_kind().filter(|marker| marker.is_tombstone());
-        if let Some(marker) = marker {
-            self.tombstones.push(TombstoneRecord { index, marker, tag: entry.tags().collect() }, scratch)?;
+        if self.builder.bytes() >= self.options.table_bytes {
+            self.spill()?;
         }
-        let (entries, tombstone) = if marker.is_some() { (0, index) } else { (1, Index(0)) };
-        let record = |name: &str| StreamSummary { tag: name.to_owned(), entries, last: index, tombstone };
-        entry
-            .terms(self.hasher)
-            .try_for_each(|term| self.postings.push(Posting { term: term.0, index: index.0 }, scratch))?;
-        entry.tags().try_for_each(|tag| self.streams.push(record(tag), scratch))?;
-        entry.event_type().map_or(Ok(()), |name| self.types.push(record(name), scratch))
+        Ok(())
     }
 
     fn end_block(&mut self) -> Result<(), Error> {
@@ -125,7 +116,18 @@ impl FileWriter {
             return Ok(());
         }
         let record = BlockRecord { last: self.block.last.0, block: self.out.append(&self.block.take())? };
-        self.blocks.push(record, &mut self.scratch)
+        self.builder.blocks.push(record);
+        Ok(())
+    }
+
+    fn spill(&mut self) -> Result<(), Error> {
+        let scratch = match &mut self.scratch {
+            Some(scratch) => scratch,
+            none => none.insert(Scratch::create(&self.data_dir, self.options.check.clone())?),
+        };
+        let full = std::mem::take(&mut self.builder);
+        scratch.spills.push(full.records().write(&mut scratch.out)?);
+        Ok(())
     }
 
     /// Writes the tables, and makes the file durable under its name.
@@ -134,31 +136,46 @@ impl FileWriter {
     /// If the disk or the check fails.
     pub fn finish(mut self) -> Result<(Content, Layout), Error> {
         self.end_block()?;
-        let (out, scratch) = (&mut self.out, &mut self.scratch);
+        let FileWriter { range, mut out, builder, mut scratch, .. } = self;
         let data_bytes = out.offset;
         out.file.begin_tables();
-        let blocks = Table::write(self.blocks.finish(scratch)?, out)?;
-        let (postings, filters) = write_postings(self.postings.finish(scratch)?, out)?;
-        let streams = Table::write(self.streams.finish(scratch)?, out)?;
-        let types = Table::write(self.types.finish(scratch)?, out)?;
-        self.time.into_iter().try_for_each(|record| self.times.push(record, scratch))?;
-        let times = Table::write(self.times.finish(scratch)?, out)?;
-        let tombstones = Table::write(self.tombstones.finish(scratch)?, out)?;
-        drop(self.scratch);
-        let (range, length) = (self.range, out.offset + FOOTER_BYTES);
-        let footer = Footer {
-            range,
-            data_bytes,
-            length,
-            blocks,
-            postings,
-            filters,
-            streams,
-            types,
-            times,
-            tombstones,
+        let mut sets = match &mut scratch {
+            Some(scratch) => scratch.records()?,
+            None => Vec::new(),
         };
+        sets.push(builder.records());
+        let tables = RecordSet::merge(sets)?.write(&mut out)?;
+        drop(scratch);
+        let footer = Footer { range, data_bytes, length: out.offset + FOOTER_BYTES, tables };
         out.file.push(&footer.encode())?;
-        self.out.file.finish_new()
+        out.file.finish_new()
+    }
+}
+
+/// A temporary file with spilled tables.
+struct Scratch {
+    out: BlockWriter<NamedTempFile>,
+    reader: Arc<BlockReader>,
+    /// In the order of the log.
+    spills: Vec<TableSet>,
+}
+
+impl Scratch {
+    fn create(data_dir: &Path, check: WriteCheck) -> Result<Scratch, Error> {
+        let file = create_unfinished(data_dir)?;
+        let reader = BlockReader::new(file.path().to_owned(), &Cache::new(SCRATCH_CACHE_BYTES));
+        Ok(Scratch { out: BlockWriter::new(file, data_dir, check)?, reader, spills: Vec::new() })
+    }
+
+    /// Returns the spilled records in at most [`FAN_IN`] sets, which can be read while the file exists.
+    fn records<'a>(&mut self) -> Result<Vec<RecordSet<'a>>, Error> {
+        while self.spills.len() > FAN_IN {
+            // Only neighbours are merged, because a record of times stands for all entries since the previous one.
+            for group in std::mem::take(&mut self.spills).chunks(FAN_IN) {
+                let merged = RecordSet::merge(group.iter().map(|spill| spill.records(&self.reader)))?;
+                self.spills.push(merged.write(&mut self.out)?);
+            }
+        }
+        Ok(self.spills.iter().map(|spill| spill.records(&self.reader)).collect())
     }
 }

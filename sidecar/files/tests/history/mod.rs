@@ -221,9 +221,9 @@ fn dictionaries_equal_a_scan() {
 #[test]
 fn bytes_depend_only_on_the_entries() {
     let (dir, entries) = (tempfile::tempdir().unwrap(), entries(5_000));
-    for sort_bytes in [1 << 10, 50_000, 4 << 20] {
+    for table_bytes in [1, 1 << 10, 50_000, 4 << 20] {
         let file =
-            try_write(dir.path(), &entries, WriteOptions { sort_bytes, ..Default::default() }).unwrap();
+            try_write(dir.path(), &entries, WriteOptions { table_bytes, ..Default::default() }).unwrap();
         assert_eq!(
             hex::encode(file.digest.0),
             "313f202b146a58a38e17a919b32522b2c139650bdb030af3288fd2f6a221456c"
@@ -378,7 +378,7 @@ fn failed_writes_and_imports_leave_nothing() {
         _ => Err(std::io::ErrorKind::StorageFull.into()),
     });
     assert!(matches!(
-        try_write(to.path(), &entries, WriteOptions { sort_bytes: 9_000, check }),
+        try_write(to.path(), &entries, WriteOptions { table_bytes: 9_000, check }),
         Err(Error::Io { .. })
     ));
     let (from, file, _) = write(&entries, &Cache::default());

@@ -6,7 +6,7 @@ use super::{LOOKUP_FOLDER, remove_run};
 use crate::history::block::WriteCheck;
 use crate::history::cache::Cache;
 use crate::history::error::Error;
-use crate::history::sorter::{Merge, Source};
+use crate::history::merge::{Source, merge};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -162,8 +162,7 @@ impl FileCompactor {
     }
 
     fn write(&self, files: Vec<Digest>, inputs: Vec<Source<FileTerm>>) -> Result<Arc<FileRun>, Error> {
-        FileRun::write(&self.folder, files, Merge::new(inputs)?, self.check.clone(), &self.cache)
-            .map(Arc::new)
+        FileRun::write(&self.folder, files, merge(inputs)?, self.check.clone(), &self.cache).map(Arc::new)
     }
 
     /// A run stays listed until its file is gone, so that a purge cannot overlook the file.

@@ -10,7 +10,7 @@ use crate::history::block::{Access, Block, BlockReader, Pointer, WriteCheck, che
 use crate::history::cache::Cache;
 use crate::history::columns::{ColumnReader, ColumnWriter};
 use crate::history::error::Error;
-use crate::history::table::{Record, Records, Table, TableWriter};
+use crate::history::table::{Record, RecordWriter, Records, Table, TableWriter};
 use crate::index::Direction;
 use crate::store::SYNC_BYTES;
 use bytes::Bytes;
@@ -137,7 +137,7 @@ impl FileRun {
     ) -> Result<FileRun, Error> {
         let io_error = |error| Error::io(folder, error);
         let (mut out, path) = create_run(folder, "files-", check)?;
-        let (mut table, mut synced) = (TableWriter::new(), 0);
+        let (mut table, mut synced) = (TableWriter::default(), 0);
         for record in records {
             table.push(record?, &mut out)?;
             if out.offset >= synced + SYNC_BYTES {
