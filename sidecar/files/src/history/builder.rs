@@ -7,7 +7,7 @@ use crate::history::merge::Source;
 use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord};
 use crate::history::table::Record;
 use crate::history::table_set::RecordSet;
-use crate::index::Posting;
+use crate::search::Posting;
 use hashbrown::HashTable;
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;

@@ -7,7 +7,7 @@ use crate::history::footer::Footer;
 use crate::history::lookup::{FileTerm, Header, NameRecord};
 use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord};
 use crate::history::table::Node;
-use crate::index::{BloomFilter, Posting};
+use crate::search::{BloomFilter, Posting};
 use bytes::Bytes;
 use synod_log::Index;
 use synod_log::history::StreamSummary;

@@ -33,7 +33,7 @@ mod table;
 mod table_set;
 mod writer;
 
-pub use crate::index::Direction;
+pub use crate::search::Direction;
 pub use block::WriteCheck;
 pub use cache::Cache;
 pub use error::Error;

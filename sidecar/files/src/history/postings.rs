@@ -6,7 +6,7 @@ use crate::history::error::Error;
 use crate::history::footer::Footer;
 use crate::history::records::BlockRecord;
 use crate::history::table::{RecordWriter, Table, TableWriter};
-use crate::index::{BloomFilter, Direction, Posting, PostingSource, Span, TermBlock, TermCursor};
+use crate::search::{BloomFilter, Direction, Posting, PostingSource, Span, TermBlock, TermCursor};
 use bytes::Bytes;
 use std::io::Write;
 use synod_log::encoding::DecodeError;

@@ -9,7 +9,7 @@ use crate::history::footer::{FOOTER_BYTES, Footer};
 use crate::history::postings::PostingReader;
 use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord, TypeSummary};
 use crate::history::table::Records;
-use crate::index::{Direction, Item, Matches, Posting, Search, Span};
+use crate::search::{Direction, Item, Matches, Posting, Search, Span};
 use bytes::Bytes;
 use std::ops::RangeInclusive;
 use std::path::Path;

@@ -3,7 +3,7 @@
 use crate::history::block::Pointer;
 use crate::history::columns::{ColumnReader, ColumnWriter};
 use crate::history::table::Record;
-use crate::index::Posting;
+use crate::search::Posting;
 use std::cmp::Ordering;
 use synod_log::encoding::{DecodeError, Reader};
 use synod_log::history::StreamSummary;

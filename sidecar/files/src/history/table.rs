@@ -8,7 +8,7 @@
 use crate::history::block::{Access, Block, BlockReader, BlockWriter, Pointer};
 use crate::history::columns::{ColumnReader, ColumnWriter};
 use crate::history::error::Error;
-use crate::index::Direction;
+use crate::search::Direction;
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::io::Write;

@@ -6,7 +6,7 @@ use crate::history::merge::{Source, merge};
 use crate::history::postings::PostingWriter;
 use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord};
 use crate::history::table::{Record, RecordWriter, Table, TableWriter};
-use crate::index::{Direction, Posting};
+use crate::search::{Direction, Posting};
 use std::io::Write;
 use std::sync::Arc;
 use synod_log::history::StreamSummary;

@@ -12,7 +12,7 @@ use crate::history::folder::{Import, create_unfinished};
 use crate::history::footer::{FOOTER_BYTES, Footer};
 use crate::history::records::BlockRecord;
 use crate::history::table_set::{RecordSet, TableSet};
-use crate::index::Posting;
+use crate::search::Posting;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use synod_log::Index;

@@ -1,10 +1,11 @@
 //! Loads, writes, merges and deletes the files of the index.
 
-use crate::index::bloom::BloomFilter;
 use crate::index::part::{Memtable, Part, Version};
 use crate::index::run::{Run, RunName, RunScan, RunWriter};
 use crate::index::tree::Index;
-use crate::index::types::{Error, Options, Posting, Span};
+use crate::index::types::{Error, Options};
+use crate::search::BloomFilter;
+use crate::search::{Posting, Span};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::collections::binary_heap::PeekMut;

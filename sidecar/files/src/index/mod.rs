@@ -8,21 +8,17 @@
 //! - [`Index`] takes postings and hands out views. It does no I/O.
 //! - [`View`] searches, and reads files.
 //! - [`Compactor`] loads, writes, merges and deletes files.
-//! - [`Search`] and [`BloomFilter`] also serve history files, which have postings of their own.
 
-mod bloom;
 mod compactor;
 mod part;
 mod part_reader;
 mod run;
-mod search;
 mod tree;
 mod types;
 mod view;
 
-pub use bloom::BloomFilter;
+pub use crate::search::{Direction, Fingerprint, Item, Matches, Posting, Span};
 pub use compactor::{Compactor, Progress, SpaceBudget};
-pub use search::{PostingSource, Search, TermBlock, TermCursor};
 pub use tree::{Index, Usage};
-pub use types::{Direction, Error, Fingerprint, Item, Matches, Options, Posting, Span};
+pub use types::{Error, Options};
 pub use view::View;

@@ -1,8 +1,8 @@
 //! The parts of the index, and the list of them at one moment.
 
-use crate::index::bloom::BloomFilter;
 use crate::index::run::Run;
-use crate::index::types::{Direction, Item, Posting, Span};
+use crate::search::BloomFilter;
+use crate::search::{Direction, Item, Posting, Span};
 use parking_lot::RwLock;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
 //! A part of the index as the source of a search.
 
 use crate::index::part::{Part, Source, nearest};
-use crate::index::search::{PostingSource, TermCursor};
 use crate::index::tree::{FilePermit, Index};
-use crate::index::types::{Error, Posting, Span};
+use crate::index::types::Error;
+use crate::search::{Posting, Span};
+use crate::search::{PostingSource, TermCursor};
 use std::fs::File;
 
 /// Reads the postings of a part.

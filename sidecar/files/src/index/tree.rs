@@ -1,7 +1,8 @@
 //! The state that the feeder, the views and the compactor share.
 
 use crate::index::part::{Memtable, Part, Source, Version};
-use crate::index::types::{Error, Options, Posting, Span};
+use crate::index::types::{Error, Options};
+use crate::search::{Posting, Span};
 use parking_lot::{Condvar, Mutex};
 use std::sync::Arc;
 

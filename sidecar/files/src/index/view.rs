@@ -3,9 +3,10 @@
 use crate::index::part::{Part, Source, Version};
 use crate::index::part_reader::PartReader;
 use crate::index::run::RunScan;
-use crate::index::search::Search;
 use crate::index::tree::Index;
-use crate::index::types::{Direction, Error, Fingerprint, Item, Matches, Span};
+use crate::index::types::Error;
+use crate::search::Search;
+use crate::search::{Direction, Fingerprint, Item, Matches, Span};
 use std::sync::Arc;
 
 /// The index at one moment. It covers every entry up to [`View::through`] that was not trimmed by then, without a hole.

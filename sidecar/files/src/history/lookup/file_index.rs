@@ -4,7 +4,7 @@ use super::file_run::{FileRun, FileTerm};
 use crate::history::error::Error;
 use crate::history::reader::FileReader;
 use crate::history::table::Records;
-use crate::index::{Fingerprint, Item, Posting};
+use crate::search::{Fingerprint, Item, Posting};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;

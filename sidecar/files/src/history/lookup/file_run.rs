@@ -11,7 +11,7 @@ use crate::history::cache::Cache;
 use crate::history::columns::{ColumnReader, ColumnWriter};
 use crate::history::error::Error;
 use crate::history::table::{Record, RecordWriter, Records, Table, TableWriter};
-use crate::index::Direction;
+use crate::search::Direction;
 use crate::store::SYNC_BYTES;
 use bytes::Bytes;
 use std::cmp::Ordering;

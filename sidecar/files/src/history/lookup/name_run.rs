@@ -7,7 +7,7 @@ use crate::history::columns::{ColumnReader, ColumnWriter};
 use crate::history::error::Error;
 use crate::history::records::ALLOCATION_BYTES;
 use crate::history::table::{Record, Records, Table};
-use crate::index::Direction;
+use crate::search::Direction;
 use std::cmp::Ordering;
 use std::io::Write;
 use std::path::Path;

@@ -9,7 +9,7 @@
 //! Every checksum is seeded with the format, the owner, the file's name and the section's offset, so that bytes from
 //! another cluster, member, range or position fail it.
 
-use crate::index::types::{Posting, Span};
+use crate::search::{Posting, Span};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Must change with this layout and with the hash function of terms. Files of another format are rebuilt.

@@ -1,9 +1,10 @@
 //! Reads runs. A run keeps no file open, so the number of descriptors does not grow with the index.
 
 use super::format::{self, CHECKSUM_BYTES, FENCE_BYTES, Fence, MAX_BLOCK_BYTES, RunName, TRAILER_BYTES};
-use crate::index::bloom::BloomFilter;
-use crate::index::search::TermBlock;
-use crate::index::types::{Direction, Error, Posting};
+use crate::index::types::Error;
+use crate::search::BloomFilter;
+use crate::search::TermBlock;
+use crate::search::{Direction, Posting};
 use std::fs::File;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;

@@ -2,8 +2,9 @@
 
 use super::format::{self, BLOCK_POSTINGS, Fence, RunName};
 use super::read::Run;
-use crate::index::bloom::BloomFilter;
-use crate::index::types::{Error, Posting};
+use crate::index::types::Error;
+use crate::search::BloomFilter;
+use crate::search::Posting;
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@ const BITS_PER_TERM: u64 = 10;
 const BLOCK_BYTES: usize = 32;
 
 /// A set of terms with false positives.
-pub struct BloomFilter(Vec<u8>);
+pub(crate) struct BloomFilter(Vec<u8>);
 
 impl std::fmt::Debug for BloomFilter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -16,30 +16,30 @@ impl std::fmt::Debug for BloomFilter {
 
 impl BloomFilter {
     /// An empty filter for up to `terms` terms.
-    pub fn with_capacity(terms: u64) -> BloomFilter {
+    pub(crate) fn with_capacity(terms: u64) -> BloomFilter {
         let blocks = (terms * BITS_PER_TERM).div_ceil(8 * BLOCK_BYTES as u64).max(1);
         BloomFilter(vec![0; blocks as usize * BLOCK_BYTES])
     }
 
     /// The inverse of [`BloomFilter::bytes`]; `None` if no filter has that length.
-    pub fn from_bytes(bytes: Vec<u8>) -> Option<BloomFilter> {
+    pub(crate) fn from_bytes(bytes: Vec<u8>) -> Option<BloomFilter> {
         (!bytes.is_empty() && bytes.len().is_multiple_of(BLOCK_BYTES)).then_some(BloomFilter(bytes))
     }
 
     /// The stored form.
-    pub fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
     }
 
     /// Adds a term.
-    pub fn insert(&mut self, term: u64) {
+    pub(crate) fn insert(&mut self, term: u64) {
         for (byte, mask) in self.bits(term) {
             self.0[byte] |= mask;
         }
     }
 
     /// False only if the term was not added.
-    pub fn may_contain(&self, term: u64) -> bool {
+    pub(crate) fn may_contain(&self, term: u64) -> bool {
         self.bits(term).into_iter().all(|(byte, mask)| self.0[byte] & mask != 0)
     }
 

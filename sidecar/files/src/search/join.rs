@@ -2,7 +2,7 @@
 //!
 //! The search counts in *steps* from its start, so that one algorithm serves both directions.
 
-use crate::index::types::{Direction, Item, Span};
+use crate::search::{Direction, Item, Span};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
@@ -10,7 +10,7 @@ use std::collections::BinaryHeap;
 const BLOCK_COST: usize = 16;
 
 /// The postings of a range of the log.
-pub trait PostingSource {
+pub(crate) trait PostingSource {
     /// Why postings cannot be read.
     type Error;
 
@@ -24,37 +24,37 @@ pub trait PostingSource {
 
 /// The state of a search across sources.
 #[derive(Debug)]
-pub struct Search<'a> {
+pub(crate) struct Search<'a> {
     /// The alternatives of the query.
-    pub items: &'a [Item],
+    pub(crate) items: &'a [Item],
     /// The order of the matches.
-    pub direction: Direction,
+    pub(crate) direction: Direction,
     /// The first index of the search. It does not end there for lack of budget, so that every search makes progress.
-    pub start: u64,
+    pub(crate) start: u64,
     /// The number of matches at which it ends.
-    pub limit: usize,
+    pub(crate) limit: usize,
     /// What is left of the budget.
-    pub budget: &'a mut usize,
+    pub(crate) budget: &'a mut usize,
     /// The matches so far.
-    pub found: Vec<u64>,
+    pub(crate) found: Vec<u64>,
 }
 
 /// One term's postings in a block.
 #[derive(Debug, Default)]
-pub struct TermBlock {
+pub(crate) struct TermBlock {
     /// Its indexes, ascending.
-    pub indexes: Vec<u64>,
+    pub(crate) indexes: Vec<u64>,
     /// True only if no later block in the order of the search has the term. This saves a read.
-    pub is_last: bool,
+    pub(crate) is_last: bool,
 }
 
 /// One term's position in a source.
 #[derive(Debug)]
-pub struct TermCursor {
+pub(crate) struct TermCursor {
     /// The term.
-    pub term: u64,
+    pub(crate) term: u64,
     /// The order of the search.
-    pub direction: Direction,
+    pub(crate) direction: Direction,
     /// The block that was read last.
     block: TermBlock,
     /// The result of the last seek: `Some(None)` once the term has no more postings.
@@ -64,7 +64,7 @@ pub struct TermCursor {
 
 impl TermCursor {
     /// Whether this is the first seek, which a Bloom filter may save.
-    pub fn is_new(&self) -> bool {
+    pub(crate) fn is_new(&self) -> bool {
         self.position.is_none()
     }
 
@@ -72,7 +72,7 @@ impl TermCursor {
     ///
     /// # Errors
     /// Returns the error of `read`.
-    pub fn seek_in_blocks<E>(
+    pub(crate) fn seek_in_blocks<E>(
         &mut self,
         rest: Span,
         read: impl FnOnce(u64) -> Result<TermBlock, E>,
@@ -109,7 +109,7 @@ impl Search<'_> {
     ///
     /// # Errors
     /// Returns the source's first error.
-    pub fn run<S: PostingSource>(&mut self, source: S, span: Span) -> Result<Option<u64>, S::Error> {
+    pub(crate) fn run<S: PostingSource>(&mut self, source: S, span: Span) -> Result<Option<u64>, S::Error> {
         let mut join = Join { source, span, cost: 0 };
         let mut items: Vec<Clauses> = self.items.iter().map(|item| clauses(item, self.direction)).collect();
         // For each item: the step before which it has no further match, and whether that step is only a candidate.
