@@ -1,4 +1,4 @@
-//! What lookups and listings read, by count: the file index and the name index.
+//! What lookups and listings read, by count: the file index, and the names in the tag index.
 
 use super::erasure::{SECRET, files_with};
 use super::*;
@@ -8,8 +8,9 @@ use synod_client::Consistency;
 const FILES: u64 = 12;
 const FILES_SEARCHED: &str = "synod_history_files_searched_total";
 const ENTRIES_SCANNED: &str = "synod_history_listing_scanned_entries_total";
-/// With their long keys, these rows fill two buffers of the name index.
 const ROWS: u64 = 10_000;
+/// With this many more tags, the rows fill two memtables of the tag index.
+const SHARED_TAGS: u64 = 16;
 
 fn runs(member: &Member) -> Vec<PathBuf> {
     let folder = std::fs::read_dir(member.data_dir.join(synod_files::history::LOOKUP_FOLDER));
@@ -102,30 +103,38 @@ async fn listings_scan_no_entries_and_survive_damage_and_a_purge() {
     let member = &mut cluster.members[0];
     let (client, secret) = (connect(member), format!("user:{SECRET}"));
     client.stream(&secret).append("x", 0).await.unwrap();
-    for first in (0..ROWS).step_by(1_000) {
-        let row = |n| NewEntry::new("x").event_type("put").tag(format!("user:{n:04}{}", "-".repeat(200)));
+    for first in (0..ROWS).step_by(400) {
+        let row = |n| {
+            let row = NewEntry::new("x").event_type("put").tag(format!("user:{n:04}"));
+            (0..SHARED_TAGS).fold(row, |row, shared| row.tag(format!("shared-{shared}")))
+        };
         client
-            .append_entries((first..first + 1_000).map(row).collect(), AppendOptions::default())
+            .append_entries((first..first + 400).map(row).collect(), AppendOptions::default())
             .await
             .unwrap();
     }
     assert_eq!(list(member).await, 0);
+    await_metric(member, "synod_index_runs", |runs| runs == 2).await;
 
     member.kill();
-    let old_runs = runs(member);
     member.start();
     member.ready().await;
-    // The second run is begun when the first is complete.
-    let folder = member.data_dir.join(synod_files::history::LOOKUP_FOLDER);
-    until("the names are written again", || async {
-        let now = runs(member);
-        if now.len() == 2 && now.iter().all(|run| !old_runs.contains(run)) { Ok(()) } else { Err(now) }
-    })
-    .await;
-    std::fs::write(files_with(&folder, SECRET).first().unwrap(), "damaged").unwrap();
-    let scanned = list(member).await;
-    assert!((1..ROWS / 2).contains(&scanned), "only the damaged run is read, and only once: {scanned}");
+    assert_eq!(list(member).await, 0);
+
+    // With an empty cache, so that the listing reads the file.
+    member.kill();
+    member.start();
+    member.ready().await;
+    await_metric(member, "synod_index_lag_entries", |lag| lag == 0).await;
+    let folder = member.data_dir.join("index");
+    let damaged = files_with(&folder, SECRET).pop_first().unwrap();
+    std::fs::write(&damaged, "damaged").unwrap();
+    let before = member.metric(ENTRIES_SCANNED);
+    assert_eq!(connect(member).types(Consistency::Linearizable).await.unwrap(), ["put"]);
+    let scanned = member.metric(ENTRIES_SCANNED) - before;
+    assert!((1..ROWS / 2).contains(&scanned), "only the damaged run is read: {scanned}");
     until("the run is replaced", || async { files_with(&folder, SECRET).pop_first().ok_or(()) }).await;
+    assert_eq!(list(member).await, 0);
 
     client.stream(&secret).erase(None).await.unwrap();
     administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;

@@ -10,13 +10,14 @@ use crate::common::{Cluster, Member, id, until};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use synod_files::history::Cache;
 use synod_files::index::{Compactor, Index, Options, Progress, SpaceBudget, Span};
 use synod_proto::v1::subscribe_request::{End, Start};
 use synod_proto::v1::{ReadRequest, Reason};
 
 #[derive(Clone, Copy, Debug)]
 enum Damage {
-    /// One bit in every block, and in the filter and the fences.
+    /// One bit in every block, and in the footer.
     Flip,
     Truncate,
     Delete,
@@ -51,20 +52,27 @@ async fn wait_for_rebuild(member: &Member, damaged: &PathBuf) -> Vec<PathBuf> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn damaged_run_is_rebuilt_while_the_member_runs() {
-    let (cluster, log) = member_with_two_runs(&[]).await;
-    let member = &cluster.members[0];
+    let (mut cluster, _) = member_with_two_runs(&["--scrub-every", "2s"]).await;
+    let member = &mut cluster.members[0];
     let mut files = runs(member);
     for damage in [Damage::Flip, Damage::Truncate, Damage::Delete, Damage::Swap] {
         for at in 0..2 {
+            // A read notices no damage in what is cached, so each round begins with an empty cache.
+            member.kill();
+            let log = start(member).await;
+            wait_for_runs(member, 2).await;
             let before = member.metric("synod_index_damaged_total");
             damage.apply(&files[at], &files[1 - at]);
             let query = all_of(&["a3"]);
             assert_eq!(log.pages(&query, from(1)).await, scan(&query, TWO_RUNS), "{damage:?} of run {at}");
-            assert!(member.metric("synod_index_damaged_total") > before, "{damage:?} of run {at}");
+            // If a search at the start has opened the file, it stays readable, and only the scrubber notices its removal.
+            let is_counted = || member.metric("synod_index_damaged_total") > before;
+            assert!(matches!(damage, Damage::Delete) || is_counted(), "{damage:?} of run {at}");
             files = wait_for_rebuild(member, &files[at]).await;
+            assert!(is_counted(), "{damage:?} of run {at}");
         }
     }
-    log.check_queries(TWO_RUNS).await;
+    Log::of(member).check_queries(TWO_RUNS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,8 +127,9 @@ async fn requests_wait_for_an_index_that_is_not_ready() {
 /// Replaces a stopped member's index by an intact one of `owner`, which says that no entry up to `last` has a term.
 fn forge_index(member: &Member, owner: &str, last: u64) {
     let (index, folder) = (Index::new(Options::default()), member.data_dir.join("index"));
-    let (mut compactor, _) = Compactor::open(&index, &folder, owner.as_bytes(), 0).unwrap();
-    assert!(index.append(Span { first: 1, last }, &[]));
+    let (mut compactor, _) =
+        Compactor::open(&index, &folder, owner.as_bytes(), 0, &Cache::default()).unwrap();
+    assert!(index.append(Span { first: 1, last }, &[], &[]));
     index.freeze();
     while compactor.step(SpaceBudget { flush: u64::MAX, merge: 0 }).unwrap() == Progress::Busy {}
     assert_eq!(runs(member).len(), 1);

@@ -113,7 +113,7 @@ fn register_lookups(registry: &mut Registry, store: &HistoryStore, history: &His
     );
     registry.register(
         "history_listing_scanned_entries",
-        "Unsealed entries that listings read because the name index lacked them",
+        "Unsealed entries that listings read because the tag index lacked them",
         metrics.history_listing_scanned_entries.clone(),
     );
 }

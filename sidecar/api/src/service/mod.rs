@@ -114,7 +114,7 @@ pub(crate) struct Service {
     acquisitions: Permits,
     reads: Permits,
     listings: Permits,
-    /// Listings take turns, so that they use one thread, and only the first reads what the name index lacks.
+    /// Listings take turns, so that they use one thread.
     listing_turn: tokio::sync::Mutex<()>,
     fetches: Permits,
     remote_uploads: Permits,

@@ -3,6 +3,7 @@
 //! ```text
 //!   block   a zstd frame | its xxh3-64, seeded with the block's offset (8)
 //! ```
+//! A file may have a seed of its own, which is combined with each offset. That of a history file is 0.
 
 use crate::history::cache::{BlockKey, Cache, OpenFile, Pool};
 use crate::history::decompress::{MAX_BYTES, decompress, with_content};
@@ -69,6 +70,7 @@ pub(crate) enum Access {
 pub(crate) struct BlockWriter<W> {
     pub(crate) file: W,
     pub(crate) offset: u64,
+    pub(crate) seed: u64,
     data_dir: PathBuf,
     compressor: Compressor<'static>,
     check: WriteCheck,
@@ -78,7 +80,15 @@ pub(crate) struct BlockWriter<W> {
 impl<W: Write> BlockWriter<W> {
     pub(crate) fn new(file: W, data_dir: &Path, check: WriteCheck) -> Result<BlockWriter<W>, Error> {
         let compressor = Compressor::new(COMPRESSION_LEVEL).map_err(|error| Error::io(data_dir, error))?;
-        Ok(BlockWriter { file, offset: 0, data_dir: data_dir.to_owned(), compressor, check, next_check: 0 })
+        Ok(BlockWriter {
+            file,
+            offset: 0,
+            seed: 0,
+            data_dir: data_dir.to_owned(),
+            compressor,
+            check,
+            next_check: 0,
+        })
     }
 
     pub(crate) fn append(&mut self, content: &[u8]) -> Result<Pointer, Error> {
@@ -91,7 +101,7 @@ impl<W: Write> BlockWriter<W> {
             self.next_check = self.offset + CHECK_BYTES;
         }
         let mut block = self.compressor.compress(content)?;
-        block.extend(checksum(&block, self.offset));
+        block.extend(checksum(&block, self.seed ^ self.offset));
         self.file.write_all(&block)?;
         let pointer = Pointer { offset: self.offset, length: block.len() as u64 };
         self.offset += pointer.length;
@@ -99,14 +109,14 @@ impl<W: Write> BlockWriter<W> {
     }
 }
 
-pub(crate) fn checksum(bytes: &[u8], offset: u64) -> [u8; 8] {
-    xxh3_64_with_seed(bytes, offset).to_le_bytes()
+pub(crate) fn checksum(bytes: &[u8], seed: u64) -> [u8; 8] {
+    xxh3_64_with_seed(bytes, seed).to_le_bytes()
 }
 
 /// The bytes before their checksum, if that is right.
-fn strip_checksum(bytes: &[u8], offset: u64) -> Option<&[u8]> {
+fn strip_checksum(bytes: &[u8], seed: u64) -> Option<&[u8]> {
     let (content, stored) = bytes.split_last_chunk()?;
-    (*stored == checksum(content, offset)).then_some(content)
+    (*stored == checksum(content, seed)).then_some(content)
 }
 
 /// Reads the blocks of one file. Only the cache holds its descriptor.
@@ -114,6 +124,7 @@ fn strip_checksum(bytes: &[u8], offset: u64) -> Option<&[u8]> {
 pub(crate) struct BlockReader {
     path: PathBuf,
     id: u64,
+    seed: u64,
     cache: Cache,
     /// What remains after an eviction. Each read checks for that, because an eviction or a recall may replace the file at any time.
     pub(crate) tables: OnceLock<Pointer>,
@@ -121,7 +132,17 @@ pub(crate) struct BlockReader {
 
 impl BlockReader {
     pub(crate) fn new(path: PathBuf, cache: &Cache) -> Arc<BlockReader> {
-        Arc::new(BlockReader { path, id: cache.new_file_id(), cache: cache.clone(), tables: OnceLock::new() })
+        BlockReader::with_seed(path, cache, 0)
+    }
+
+    pub(crate) fn with_seed(path: PathBuf, cache: &Cache, seed: u64) -> Arc<BlockReader> {
+        Arc::new(BlockReader {
+            path,
+            id: cache.new_file_id(),
+            seed,
+            cache: cache.clone(),
+            tables: OnceLock::new(),
+        })
     }
 
     pub(crate) fn damaged(&self, why: impl ToString) -> Error {
@@ -147,7 +168,7 @@ impl BlockReader {
         let open = self.open()?;
         let offset = open.length.checked_sub(length).ok_or_else(|| self.damaged("it is too short"))?;
         let stored = self.read_at(&open, Pointer { offset, length })?;
-        let bytes = strip_checksum(&stored, 0).map(|footer| stored.slice_ref(footer));
+        let bytes = strip_checksum(&stored, self.seed).map(|footer| stored.slice_ref(footer));
         Ok((bytes.ok_or_else(|| self.damaged("its footer fails its checksum"))?, open.length))
     }
 
@@ -160,7 +181,7 @@ impl BlockReader {
     }
 
     fn verify<'a>(&self, pointer: Pointer, stored: &'a [u8]) -> Result<&'a [u8], Error> {
-        strip_checksum(stored, pointer.offset)
+        strip_checksum(stored, self.seed ^ pointer.offset)
             .ok_or_else(|| self.damaged(format!("the block at byte {} fails its checksum", pointer.offset)))
     }
 

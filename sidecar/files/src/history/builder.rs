@@ -4,7 +4,7 @@
 //! terms and names are sorted when the tables are written, which also makes the output independent of the order of the hashes.
 
 use crate::history::merge::Source;
-use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord};
+use crate::history::records::{BlockRecord, LastEntry, NameKind, TimeRecord, TombstoneRecord};
 use crate::history::table::Record;
 use crate::history::table_set::RecordSet;
 use crate::search::Posting;
@@ -21,11 +21,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub(crate) struct TableBuilder {
     pub(crate) blocks: Vec<BlockRecord>,
     pub(crate) postings: PostingLists,
-    pub(crate) streams: Dictionary,
-    pub(crate) types: Dictionary,
+    streams: Dictionary,
+    types: Dictionary,
     times: Vec<TimeRecord>,
     tombstones: Vec<TombstoneRecord>,
     tombstone_bytes: usize,
+}
+
+impl std::fmt::Debug for TableBuilder {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "TableBuilder({} bytes)", self.bytes())
+    }
 }
 
 impl TableBuilder {
@@ -51,6 +57,18 @@ impl TableBuilder {
         if let Some(name) = entry.event_type() {
             self.types.add(name, index, marker.is_some());
         }
+    }
+
+    pub(crate) fn dictionary(&self, kind: NameKind) -> &Dictionary {
+        match kind {
+            NameKind::Stream => &self.streams,
+            NameKind::Type => &self.types,
+        }
+    }
+
+    /// The time of the first entry from this index on.
+    pub(crate) fn time_from(&self, index: Index) -> Option<TimeRecord> {
+        self.times.get(self.times.partition_point(|record| record.last < index)).copied()
     }
 
     /// Approximate memory in use, in bytes.
@@ -82,6 +100,7 @@ impl TableBuilder {
 pub(crate) struct PostingLists {
     lists: HashTable<PostingList>,
     indexes: Vec<u64>,
+    count: usize,
     /// Random, because the terms of timers are hashed without a key, and clients choose due times.
     seed: u64,
 }
@@ -101,7 +120,12 @@ impl PostingList {
 
 impl Default for PostingLists {
     fn default() -> PostingLists {
-        PostingLists { lists: HashTable::new(), indexes: Vec::new(), seed: RandomState::new().hash_one(0) }
+        PostingLists {
+            lists: HashTable::new(),
+            indexes: Vec::new(),
+            count: 0,
+            seed: RandomState::new().hash_one(0),
+        }
     }
 }
 
@@ -121,12 +145,13 @@ impl PostingLists {
     /// # Panics
     /// If the term has a later posting.
     pub(crate) fn add(&mut self, Posting { term, index }: Posting) {
-        let PostingLists { lists, indexes, seed } = self;
+        let PostingLists { lists, indexes, count, seed } = self;
         let hash = hash_term(term, *seed);
         let Some(list) = lists.find_mut(hash, |list| list.term == term) else {
             let list = PostingList { term, start: narrow(indexes.len()), length: 1 };
             lists.insert_unique(hash, list, |list| hash_term(list.term, *seed));
             indexes.push(index);
+            *count += 1;
             return;
         };
         let last = indexes[list.positions().end - 1];
@@ -142,15 +167,36 @@ impl PostingLists {
         }
         indexes[list.positions().end] = index;
         list.length += 1;
+        *count += 1;
+    }
+
+    /// The number of postings.
+    pub(crate) fn len(&self) -> usize {
+        self.count
+    }
+
+    /// The indexes of a term's entries, ascending.
+    pub(crate) fn of_term(&self, term: u64) -> &[u64] {
+        match self.lists.find(hash_term(term, self.seed), |list| list.term == term) {
+            Some(list) => &self.indexes[list.positions()],
+            None => &[],
+        }
+    }
+
+    /// All postings, in any order.
+    pub(crate) fn unsorted(&self) -> impl Iterator<Item = Posting> {
+        self.lists.iter().flat_map(|list| self.postings_of(*list))
     }
 
     /// All postings, by term and then by index.
-    pub(crate) fn sorted(&self) -> impl Iterator<Item = Posting> {
+    fn sorted(&self) -> impl Iterator<Item = Posting> {
         let mut lists = Vec::from_iter(self.lists.iter().copied());
         lists.sort_unstable_by_key(|list| list.term);
-        lists.into_iter().flat_map(|list| {
-            self.indexes[list.positions()].iter().map(move |&index| Posting { term: list.term, index })
-        })
+        lists.into_iter().flat_map(|list| self.postings_of(list))
+    }
+
+    fn postings_of(&self, list: PostingList) -> impl Iterator<Item = Posting> {
+        self.indexes[list.positions()].iter().map(move |&index| Posting { term: list.term, index })
     }
 
     fn bytes(&self) -> usize {
@@ -189,6 +235,17 @@ impl Name {
 }
 
 impl Dictionary {
+    /// The number of names.
+    pub(crate) fn len(&self) -> usize {
+        self.names.len()
+    }
+
+    /// The name that was added at this position, with its last entry.
+    pub(crate) fn get(&self, position: usize) -> (&str, LastEntry) {
+        let name = &self.names[position];
+        (name.text(&self.text), LastEntry::without_time(name.last, name.tombstone))
+    }
+
     fn add(&mut self, name: &str, index: Index, is_tombstone: bool) {
         let position = self.find_or_insert(name);
         let known = &mut self.names[position];

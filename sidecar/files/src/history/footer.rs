@@ -1,6 +1,7 @@
 //! The end of a file: what it covers, and the roots of its tables. Every field has eight bytes.
 
-use crate::history::block::{Pointer, checksum};
+use crate::history::block::{BlockReader, Pointer, checksum};
+use crate::history::error::Error;
 use crate::history::table::Table;
 use crate::history::table_set::TableSet;
 use bytes::Bytes;
@@ -23,8 +24,14 @@ pub(crate) struct Footer {
 }
 
 impl Footer {
-    /// The footer with its checksum, which has no seed: a reader does not know the offset yet.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    /// Returns a file's footer, and its length on the disk.
+    pub(crate) fn read(file: &BlockReader) -> Result<(Footer, u64), Error> {
+        let (bytes, length) = file.read_footer(FOOTER_BYTES)?;
+        Ok((Footer::decode(bytes).map_err(|error| file.damaged(error))?, length))
+    }
+
+    /// The footer with its checksum, which has only the file's seed: a reader does not know the offset yet.
+    pub(crate) fn encode(&self, seed: u64) -> Vec<u8> {
         let mut w = Writer::default();
         [MAGIC, self.range.after.0, self.range.through.0, self.data_bytes, self.length]
             .into_iter()
@@ -36,7 +43,7 @@ impl Footer {
             w.u64(root.length);
         }
         let bytes = w.finish();
-        [&bytes[..], &checksum(&bytes, 0)].concat()
+        [&bytes[..], &checksum(&bytes, seed)].concat()
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Footer, DecodeError> {

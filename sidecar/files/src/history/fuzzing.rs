@@ -4,7 +4,7 @@ use crate::history::block::Block;
 use crate::history::decompress::decompress;
 use crate::history::entries::{EntryBlock, EntryBlockWriter, find_entry};
 use crate::history::footer::Footer;
-use crate::history::lookup::{FileTerm, Header, NameRecord};
+use crate::history::lookup::{FileTerm, Header};
 use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord};
 use crate::history::table::Node;
 use crate::search::{BloomFilter, Posting};
@@ -26,7 +26,6 @@ pub fn check_decoders(data: &[u8]) {
     drop(Node::<TimeRecord>::decode(bytes.clone()));
     drop(Node::<TombstoneRecord>::decode(bytes.clone()));
     drop(Node::<FileTerm>::decode(bytes.clone()));
-    drop(Node::<NameRecord>::decode(bytes.clone()));
     drop(Header::decode(bytes.clone()));
     let read = |bytes| {
         let block = EntryBlock::decode(bytes)?;

@@ -10,27 +10,27 @@
 //! - [`FileReader`] reads and searches one, through a [`Cache`] that all files share.
 //! - [`Import`], [`verify`] and [`copy`] handle whole files, which are named by their SHA-256.
 //! - [`evict`] keeps only the tables. A reader then gets its blocks of entries from a [`DataSource`].
-//! - [`FileIndex`] and [`NameIndex`] are local indexes that are built from the same blocks and tables.
+//! - [`FileIndex`] is a local index that is built from the same blocks and tables.
 //!
 //! Every function may block.
 
-mod block;
-mod builder;
+pub(crate) mod block;
+pub(crate) mod builder;
 mod cache;
 mod columns;
 mod decompress;
 mod entries;
 mod error;
 mod folder;
-mod footer;
+pub(crate) mod footer;
 mod fuzzing;
 mod lookup;
 mod merge;
-mod postings;
+pub(crate) mod postings;
 mod reader;
 mod records;
 mod table;
-mod table_set;
+pub(crate) mod table_set;
 mod writer;
 
 pub use crate::search::Direction;
@@ -39,9 +39,8 @@ pub use cache::Cache;
 pub use error::Error;
 pub use folder::{FOLDER, Import, copy, copy_of, evict, folder, is_intact, list, path, verify, verify_any};
 pub use fuzzing::check_decoders;
-pub use lookup::{
-    FileCompactor, FileIndex, FileSource, LOOKUP_FOLDER, LastEntry, NameIndex, NameKind, NamePart, RunCheck,
-};
+pub(crate) use lookup::create_run;
+pub use lookup::{FileCompactor, FileIndex, FileSource, LOOKUP_FOLDER, RunCheck};
 pub use reader::{BlockLocation, DataSource, FileReader};
-pub use records::TypeSummary;
+pub use records::{LastEntry, NameKind, TypeSummary};
 pub use writer::{FileWriter, WriteOptions};

@@ -3,12 +3,13 @@
 
 use crate::history::block::{Access, Block, BlockReader, BlockWriter};
 use crate::history::error::Error;
-use crate::history::footer::Footer;
 use crate::history::records::BlockRecord;
 use crate::history::table::{RecordWriter, Table, TableWriter};
+use crate::history::table_set::TableSet;
 use crate::search::{BloomFilter, Direction, Posting, PostingSource, Span, TermBlock, TermCursor};
 use bytes::Bytes;
 use std::io::Write;
+use std::sync::Arc;
 use synod_log::encoding::DecodeError;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -69,17 +70,56 @@ impl RecordWriter for PostingWriter {
     }
 }
 
+/// All filters of a file in memory, each with its last term.
+#[derive(Debug)]
+pub(crate) struct Filters {
+    partitions: Vec<(u64, Arc<BloomFilter>)>,
+    pub(crate) bytes: usize,
+}
+
+impl Filters {
+    /// Reads the filters in `table`; `None` if they take more than `max_bytes`.
+    pub(crate) fn load(
+        blocks: &Arc<BlockReader>,
+        table: Table,
+        max_bytes: usize,
+    ) -> Result<Option<Filters>, Error> {
+        let mut filters = Filters { partitions: Vec::new(), bytes: 0 };
+        for record in table.records::<BlockRecord>(blocks, Direction::Forward, |_| false) {
+            let record = record?;
+            let filter: Arc<BloomFilter> = blocks.read(record.block, Access::Scan)?;
+            filters.bytes += filter.memory();
+            if filters.bytes > max_bytes {
+                return Ok(None);
+            }
+            filters.partitions.push((record.last, filter));
+        }
+        Ok(Some(filters))
+    }
+
+    /// False only if the file does not have the term.
+    pub(crate) fn may_contain(&self, term: u64) -> bool {
+        let position = self.partitions.partition_point(|(last, _)| *last < term);
+        self.partitions.get(position).is_some_and(|(_, filter)| filter.may_contain(filter_key(term)))
+    }
+}
+
 /// A file as the source of a search.
 pub(crate) struct PostingReader<'a> {
     pub(crate) blocks: &'a BlockReader,
-    pub(crate) footer: &'a Footer,
+    pub(crate) tables: &'a TableSet,
+    /// The file's filters, if they are in memory.
+    pub(crate) filters: Option<&'a Filters>,
 }
 
 impl PostingReader<'_> {
-    fn may_contain(&self, term: u64) -> Result<bool, Error> {
+    /// False only if the file does not have the term.
+    pub(crate) fn may_contain(&self, term: u64) -> Result<bool, Error> {
+        if let Some(filters) = self.filters {
+            return Ok(filters.may_contain(term));
+        }
         let is_before = |record: &BlockRecord| record.last < term;
-        let found =
-            self.footer.tables.filters.seek(self.blocks, Direction::Forward, Access::Lookup, is_before)?;
+        let found = self.tables.filters.seek(self.blocks, Direction::Forward, Access::Lookup, is_before)?;
         let Some(found) = found else { return Ok(false) };
         Ok(self
             .blocks
@@ -99,8 +139,7 @@ impl PostingSource for PostingReader<'_> {
         cursor.seek_in_blocks(rest, |from| {
             let bound = Posting { term, index: from + u64::from(direction == Direction::Backward) };
             let is_before = |posting: &Posting| *posting < bound;
-            let found =
-                self.footer.tables.postings.seek(self.blocks, direction, Access::Lookup, is_before)?;
+            let found = self.tables.postings.seek(self.blocks, direction, Access::Lookup, is_before)?;
             let records = found.as_ref().map_or(&[][..], |found| &found.leaf.records);
             let start = records.partition_point(|posting| posting.term < term);
             let end = records.partition_point(|posting| posting.term <= term);

@@ -5,9 +5,9 @@ use crate::history::cache::Cache;
 use crate::history::entries::{EntryBlock, find_entry};
 use crate::history::error::Error;
 use crate::history::folder::path;
-use crate::history::footer::{FOOTER_BYTES, Footer};
+use crate::history::footer::Footer;
 use crate::history::postings::PostingReader;
-use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord, TypeSummary};
+use crate::history::records::{BlockRecord, NameKind, TombstoneRecord, TypeSummary};
 use crate::history::table::Records;
 use crate::search::{Direction, Item, Matches, Posting, Search, Span};
 use bytes::Bytes;
@@ -58,8 +58,7 @@ impl FileReader {
     /// If the file is missing, unreadable or damaged.
     pub fn open(data_dir: &Path, digest: &Digest, cache: &Cache) -> Result<FileReader, Error> {
         let blocks = BlockReader::new(path(data_dir, digest), cache);
-        let (bytes, local_bytes) = blocks.read_footer(FOOTER_BYTES)?;
-        let footer = Footer::decode(bytes).map_err(|error| blocks.damaged(error))?;
+        let (footer, local_bytes) = Footer::read(&blocks)?;
         let tables =
             Pointer { offset: footer.data_bytes, length: footer.length.saturating_sub(footer.data_bytes) };
         if ![footer.length, tables.length].contains(&local_bytes) {
@@ -132,10 +131,8 @@ impl FileReader {
     /// # Errors
     /// If they are unreadable or damaged.
     pub fn time_from(&self, index: Index) -> Result<Option<(Index, Option<Time>)>, Error> {
-        let is_before = |record: &TimeRecord| record.last < index;
-        let found =
-            self.footer.tables.times.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
-        Ok(found.map(|found| (found.record().last, found.record().time)))
+        let found = self.footer.tables.time_from(&self.blocks, index)?;
+        Ok(found.map(|record| (record.last, record.time)))
     }
 
     /// The block that has this index, or else the next one.
@@ -199,7 +196,8 @@ impl FileReader {
         };
         let start = if direction == Direction::Forward { span.first } else { span.last };
         let mut search = Search { items, direction, start, limit, budget, found: Vec::new() };
-        let resume_at = search.run(PostingReader { blocks: &self.blocks, footer: &self.footer }, span)?;
+        let postings = PostingReader { blocks: &self.blocks, tables: &self.footer.tables, filters: None };
+        let resume_at = search.run(postings, span)?;
         Ok(Matches { indexes: search.found, resume_at })
     }
 
@@ -216,20 +214,12 @@ impl FileReader {
 
     /// The streams whose tags are `from` or greater, ascending.
     pub fn streams(&self, from: &str) -> impl Iterator<Item = Result<StreamSummary, Error>> + use<> {
-        self.footer
-            .tables
-            .streams
-            .records(&self.blocks, Direction::Forward, |record: &StreamSummary| *record.tag < *from)
+        self.footer.tables.names(&self.blocks, NameKind::Stream, from)
     }
 
     /// The types whose names are `from` or greater, ascending.
     pub fn types(&self, from: &str) -> impl Iterator<Item = Result<TypeSummary, Error>> + use<> {
-        let records =
-            self.footer
-                .tables
-                .types
-                .records(&self.blocks, Direction::Forward, |record: &StreamSummary| *record.tag < *from);
-        records.map(|record| {
+        self.footer.tables.names(&self.blocks, NameKind::Type, from).map(|record| {
             record.map(|record| TypeSummary { name: record.tag, entries: record.entries, last: record.last })
         })
     }

@@ -7,11 +7,11 @@ use crate::search::Posting;
 use std::cmp::Ordering;
 use synod_log::encoding::{DecodeError, Reader};
 use synod_log::history::StreamSummary;
-use synod_log::value::SystemEntryKind;
+use synod_log::value::{LogEntry, SystemEntryKind};
 use synod_log::{Index, Time, limits};
 
 /// Approximate memory of an allocation beside its content.
-pub(crate) const ALLOCATION_BYTES: usize = 24;
+const ALLOCATION_BYTES: usize = 24;
 /// The bound of a [`Reader::position`].
 const MAX_INDEX: u64 = 1 << 62;
 
@@ -195,4 +195,36 @@ pub struct TypeSummary {
     pub entries: u64,
     /// The last of them.
     pub last: Index,
+}
+
+/// What a name is of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameKind {
+    /// A tag.
+    Stream,
+    /// The type of an entry.
+    Type,
+}
+
+/// The last entry with a name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LastEntry {
+    /// Its index.
+    pub index: Index,
+    /// Its time, if that is known.
+    pub time: Option<Time>,
+    /// Whether it is a tombstone of any kind.
+    pub is_tombstone: bool,
+}
+
+impl LastEntry {
+    /// Describes the entry at `index`.
+    pub fn new(index: Index, logged: &LogEntry) -> LastEntry {
+        LastEntry { index, time: logged.time, is_tombstone: logged.entry.is_tombstone() }
+    }
+
+    /// Describes the entry by what a dictionary has of its name: the last index, and that of the last tombstone.
+    pub fn without_time(last: Index, tombstone: Index) -> LastEntry {
+        LastEntry { index: last, time: None, is_tombstone: tombstone == last }
+    }
 }

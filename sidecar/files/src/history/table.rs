@@ -159,16 +159,6 @@ impl<T> Position<T> {
 }
 
 impl Table {
-    /// Writes a table with these records, which ascend.
-    pub(crate) fn write<T: Record>(
-        mut records: impl Iterator<Item = Result<T, Error>>,
-        out: &mut BlockWriter<impl Write>,
-    ) -> Result<Table, Error> {
-        let mut writer = TableWriter::default();
-        records.try_for_each(|record| writer.push(record?, out))?;
-        writer.finish(out)
-    }
-
     /// `is_before` holds for the first records. Finds the record after them, or backwards the last of them.
     pub(crate) fn seek<T: Record>(
         self,

@@ -1,14 +1,15 @@
 //! The tables that index one range of entries, and how they are merged and written.
 
-use crate::history::block::{BlockReader, BlockWriter};
+use crate::history::block::{Access, BlockReader, BlockWriter};
 use crate::history::error::Error;
 use crate::history::merge::{Source, merge};
 use crate::history::postings::PostingWriter;
-use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord};
-use crate::history::table::{Record, RecordWriter, Table, TableWriter};
+use crate::history::records::{BlockRecord, NameKind, TimeRecord, TombstoneRecord};
+use crate::history::table::{Record, RecordWriter, Records, Table, TableWriter};
 use crate::search::{Direction, Posting};
 use std::io::Write;
 use std::sync::Arc;
+use synod_log::Index;
 use synod_log::history::StreamSummary;
 
 /// The roots of the stored tables.
@@ -24,6 +25,27 @@ pub(crate) struct TableSet {
 }
 
 impl TableSet {
+    /// The names that are `from` or greater, ascending.
+    pub(crate) fn names(
+        &self,
+        file: &Arc<BlockReader>,
+        kind: NameKind,
+        from: &str,
+    ) -> Records<StreamSummary> {
+        let table = match kind {
+            NameKind::Stream => self.streams,
+            NameKind::Type => self.types,
+        };
+        table.records(file, Direction::Forward, |record: &StreamSummary| *record.tag < *from)
+    }
+
+    /// The time of the first entry from this index on.
+    pub(crate) fn time_from(&self, file: &BlockReader, index: Index) -> Result<Option<TimeRecord>, Error> {
+        let is_before = |record: &TimeRecord| record.last < index;
+        let found = self.times.seek(file, Direction::Forward, Access::Lookup, is_before)?;
+        Ok(found.map(|found| *found.record()))
+    }
+
     /// Reads the tables from their file.
     pub(crate) fn records(&self, file: &Arc<BlockReader>) -> RecordSet<'static> {
         fn scan<T: Record>(table: Table, file: &Arc<BlockReader>) -> Source<'static, T> {
@@ -71,6 +93,21 @@ impl<'a> RecordSet<'a> {
             times: join_equal_times(merge(times)?),
             tombstones: merge(tombstones)?,
         })
+    }
+
+    /// Leaves out the records that concern only entries up to `floor`. The other names still count those entries.
+    pub(crate) fn after(self, floor: u64) -> RecordSet<'a> {
+        fn retain<'a, T: 'a>(source: Source<'a, T>, floor: u64, last: fn(&T) -> u64) -> Source<'a, T> {
+            Box::new(source.filter(move |record| !matches!(record, Ok(record) if last(record) <= floor)))
+        }
+        RecordSet {
+            blocks: retain(self.blocks, floor, |record| record.last),
+            postings: retain(self.postings, floor, |posting| posting.index),
+            streams: retain(self.streams, floor, |record| record.last.0),
+            types: retain(self.types, floor, |record| record.last.0),
+            times: retain(self.times, floor, |record| record.last.0),
+            tombstones: retain(self.tombstones, floor, |record| record.index.0),
+        }
     }
 
     /// Writes all tables at once.

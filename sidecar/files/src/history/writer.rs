@@ -147,7 +147,7 @@ impl FileWriter {
         let tables = RecordSet::merge(sets)?.write(&mut out)?;
         drop(scratch);
         let footer = Footer { range, data_bytes, length: out.offset + FOOTER_BYTES, tables };
-        out.file.push(&footer.encode())?;
+        out.file.push(&footer.encode(out.seed))?;
         out.file.finish_new()
     }
 }

@@ -1,24 +1,19 @@
 //! Loads, writes, merges and deletes the files of the index.
 
+use crate::history::Cache;
+use crate::history::table_set::{RecordSet, TableSet, TableSetWriter};
 use crate::index::part::{Memtable, Part, Version};
-use crate::index::run::{Run, RunName, RunScan, RunWriter};
+use crate::index::run::{Run, RunFile, RunName, RunWriter};
 use crate::index::tree::Index;
 use crate::index::types::{Error, Options};
-use crate::search::BloomFilter;
-use crate::search::{Posting, Span};
+use crate::search::Span;
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A run is merged with the following ones once they are this many times as large: tiered compaction with a fan-in of 4.
-const SIZE_RATIO: u64 = 3;
 const MAX_MERGE_INPUTS: usize = 16;
-/// Upper bound of the bytes that a posting takes in a small run, with its share of the filter.
-const POSTING_BYTES: u64 = 16;
 
 /// Bytes that new files may take.
 #[derive(Clone, Copy, Debug)]
@@ -41,22 +36,18 @@ pub enum Progress {
 }
 
 /// A merge in progress.
-#[derive(Debug)]
 struct Merge {
     inputs: Vec<Part>,
-    scans: Vec<RunScan>,
-    /// The next posting of each scan.
-    heads: BinaryHeap<Reverse<(Posting, usize)>>,
-    span: Span,
+    tables: TableSetWriter<'static>,
     output: RunWriter,
 }
 
 /// The owner of the index's folder. Its methods block.
-#[derive(Debug)]
 pub struct Compactor {
     index: Index,
     dir: PathBuf,
     owner: Vec<u8>,
+    cache: Cache,
     generation: u64,
     /// Every run that has a file. One that no version or merge refers to is deleted.
     runs: Vec<Arc<Run>>,
@@ -65,7 +56,7 @@ pub struct Compactor {
 
 impl Compactor {
     /// Adds the runs in `dir` to an empty index, and deletes every other file there. Creates nothing. Also returns why
-    /// runs were rejected.
+    /// runs were rejected. Searches and listings read the runs through `cache`.
     ///
     /// `owner` identifies the log; runs of another owner count as damaged. `applied` is the log's last index. Runs that
     /// reach beyond it are deleted, because a log that was rolled back may continue differently.
@@ -77,6 +68,7 @@ impl Compactor {
         dir: &Path,
         owner: &[u8],
         applied: u64,
+        cache: &Cache,
     ) -> Result<(Compactor, Vec<Error>), Error> {
         let mut files = list(dir).map_err(|error| Error::unavailable(dir, error))?;
         // The newest first: a crash after a merge leaves its inputs.
@@ -87,10 +79,14 @@ impl Compactor {
         for (path, name) in files {
             let is_new = |name: &RunName| parts.iter().all(|part| part.span.intersect(name.span).is_none());
             let name = name.filter(|name| name.span.last <= applied && is_new(name));
-            match name.map(|name| Run::load(dir, name, owner, filter_bytes)) {
-                Some(Ok((run, filter))) => {
-                    filter_bytes -= filter.as_ref().map_or(0, |filter| filter.bytes().len());
-                    parts.push(Part::of_run(run, filter));
+            let load = |name| {
+                let run = Run::open(RunFile::new(dir, name, owner), cache)?;
+                Ok((run.load_filters(filter_bytes)?, run))
+            };
+            match name.map(load) {
+                Some(Ok((filters, run))) => {
+                    filter_bytes -= filters.as_ref().map_or(0, |filters| filters.bytes);
+                    parts.push(Part::of_run(run, filters));
                     continue;
                 }
                 Some(Err(error @ Error::Unavailable { .. })) => return Err(error),
@@ -102,10 +98,10 @@ impl Compactor {
         let runs = parts.iter().filter_map(Part::run).cloned().collect();
         index.update(|version| version.parts = parts);
         let (index, dir, owner) = (index.clone(), dir.to_owned(), owner.to_vec());
-        Ok((Compactor { index, dir, owner, generation, runs, merge: None }, damage))
+        Ok((Compactor { index, dir, owner, cache: cache.clone(), generation, runs, merge: None }, damage))
     }
 
-    /// Whether a file in `dir` may have postings of entries up to `index`.
+    /// Whether a file in `dir` may have terms or names of entries up to `index`.
     ///
     /// # Errors
     /// If the folder cannot be read.
@@ -118,14 +114,17 @@ impl Compactor {
     /// # Errors
     /// If a file cannot be written, or a merge finds damage. The next step tries again.
     pub fn step(&mut self, space: SpaceBudget) -> Result<Progress, Error> {
+        // A merge that has lost an input is useless, and a purge may be waiting for its files.
+        self.merge.take_if(|merge| !are_current(&merge.inputs, &self.index.version()));
         while let Some(unused) = self.runs.iter().position(|run| Arc::strong_count(run) == 1) {
-            remove(&self.runs[unused].path)?;
+            remove(&self.runs[unused].file.path)?;
             self.runs.swap_remove(unused);
         }
         let version = self.index.version();
         let frozen = version.parts.iter().find_map(|part| Some((part, part.frozen_table()?)));
+        // Tables take less space in a file than in memory.
         if let Some((part, table)) = frozen
-            && table.read().len() as u64 * POSTING_BYTES < space.flush
+            && (table.read().bytes() as u64) < space.flush
         {
             return self.flush(part, table).map(|()| Progress::Busy);
         }
@@ -134,7 +133,7 @@ impl Compactor {
             return Ok(Progress::Busy);
         }
         let inputs = select_merge(&version, self.index.options());
-        if let Some(inputs) = inputs.filter(|inputs| sum(inputs, |run| run.file_bytes) < space.merge) {
+        if let Some(inputs) = inputs.filter(|inputs| bytes(inputs) < space.merge) {
             let merge = self.begin_merge(inputs, version.floor);
             self.merge = Some(merge.map_err(|error| self.index.record_error(error))?);
             return Ok(Progress::Busy);
@@ -147,69 +146,56 @@ impl Compactor {
         })
     }
 
-    fn create_run(&mut self, span: Span, terms: u64) -> Result<RunWriter, Error> {
+    fn create_run(&mut self, span: Span) -> Result<RunWriter, Error> {
         self.generation += 1;
-        let filter = (terms <= self.index.options().filter_terms).then(|| BloomFilter::with_capacity(terms));
-        RunWriter::create(&self.dir, RunName { span, generation: self.generation }, &self.owner, filter)
+        let name = RunName { span, generation: self.generation };
+        RunWriter::create(&self.dir, RunFile::new(&self.dir, name, &self.owner))
     }
 
     fn flush(&mut self, part: &Part, table: &Memtable) -> Result<(), Error> {
+        let mut output = self.create_run(part.span)?;
+        // A purge discards parts, and then looks for files. Either it sees the new file, or this sees the discard: no
+        // purged name is written after the purge has ended.
+        if !self.index.version().contains(part) {
+            return Ok(());
+        }
         // A frozen table has no writer that could wait for this lock.
-        let table = table.read();
-        let mut last = None;
-        let terms = table.iter().filter(|posting| last.replace(posting.term) != Some(posting.term)).count();
-        let mut output = self.create_run(part.span, terms as u64)?;
-        table.iter().try_for_each(|posting| output.push(*posting))?;
-        self.replace(std::slice::from_ref(part), output)
+        let tables = table.read().records().write(&mut output.out)?;
+        self.replace(std::slice::from_ref(part), output, tables)
     }
 
     fn begin_merge(&mut self, inputs: &[Part], floor: u64) -> Result<Merge, Error> {
         let span =
             Span { first: inputs[0].span.first.max(floor + 1), last: inputs[inputs.len() - 1].span.last };
-        let mut scans: Vec<_> = inputs.iter().filter_map(Part::run).cloned().map(RunScan::new).collect();
-        let mut heads = BinaryHeap::new();
-        for (input, scan) in scans.iter_mut().enumerate() {
-            heads.extend(scan.next_posting()?.map(|posting| Reverse((posting, input))));
-        }
-        // A filter that is too small only has more false positives, so an estimate of what is retained will do.
-        let retained = |run: &Run| {
-            let part = run.name.span.intersect(span).map_or(0, Span::len) as f64 / run.name.span.len() as f64;
-            run.terms.min((run.postings as f64 * part).ceil() as u64)
-        };
-        let output = self.create_run(span, sum(inputs, retained))?;
-        Ok(Merge { inputs: inputs.to_vec(), scans, heads, span, output })
+        let runs = inputs.iter().filter_map(Part::run);
+        let records = RecordSet::merge(runs.map(|run| run.tables.records(&run.blocks).after(floor)))?;
+        Ok(Merge {
+            inputs: inputs.to_vec(),
+            tables: TableSetWriter::new(records),
+            output: self.create_run(span)?,
+        })
     }
 
-    /// Merges a few memtables' worth of postings, so that a flush never waits long.
+    /// Merges a few memtables' worth of records, so that a flush never waits long.
     fn continue_merge(&mut self, mut merge: Merge) -> Result<(), Error> {
-        for _ in 0..4 * self.index.options().memtable_postings {
-            let Some(mut head) = merge.heads.peek_mut() else { break };
-            let Reverse((posting, input)) = *head;
-            if merge.span.contains(posting.index) {
-                merge.output.push(posting)?;
-            }
-            match merge.scans[input].next_posting()? {
-                Some(next) => *head = Reverse((next, input)),
-                None => drop(PeekMut::pop(head)),
-            }
+        let records = 4 * self.index.options().memtable_postings;
+        if let Some(tables) = merge.tables.advance(&mut merge.output.out, records)? {
+            return self.replace(&merge.inputs, merge.output, tables);
         }
-        if merge.heads.is_empty() {
-            return self.replace(&merge.inputs, merge.output);
-        }
+        merge.output.sync_if_due()?;
         self.merge = Some(merge);
         Ok(())
     }
 
     /// Puts a new run in the place of its inputs, unless one of them was discarded meanwhile.
-    fn replace(&mut self, inputs: &[Part], output: RunWriter) -> Result<(), Error> {
-        let (run, filter) = output.finish()?;
-        let output = Part::of_run(run, filter);
+    fn replace(&mut self, inputs: &[Part], output: RunWriter, tables: TableSet) -> Result<(), Error> {
+        let run = output.finish(tables, &self.cache)?;
+        // After a failure, searches read the filters from the file, and report it if it is damaged.
+        let filters = run.load_filters(self.index.options().filter_bytes).unwrap_or_default();
+        let output = Part::of_run(run, filters);
         self.runs.extend(output.run().cloned());
         self.index.update(|version| {
-            let is_valid = |input: &Part| {
-                input.span.last <= version.floor || version.parts.iter().any(|part| part.is_same(input))
-            };
-            if inputs.iter().all(is_valid) {
+            if are_current(inputs, version) {
                 version.parts.retain(|part| !inputs.iter().any(|input| input.is_same(part)));
                 version.parts.push(output);
             }
@@ -218,8 +204,13 @@ impl Compactor {
     }
 }
 
-fn sum(parts: &[Part], of: impl Fn(&Run) -> u64) -> u64 {
-    parts.iter().filter_map(Part::run).map(|run| of(run)).sum()
+/// Whether each part is still in the index, or was trimmed from it.
+fn are_current(parts: &[Part], version: &Version) -> bool {
+    parts.iter().all(|part| part.span.last <= version.floor || version.contains(part))
+}
+
+fn bytes(parts: &[Part]) -> u64 {
+    parts.iter().filter_map(Part::run).map(|run| run.bytes).sum()
 }
 
 /// Selects adjacent runs to merge, or one that is mostly trimmed to rewrite.
@@ -234,13 +225,7 @@ fn select_merge<'a>(version: &'a Version, options: &Options) -> Option<&'a [Part
     }
     let runs = &runs[..runs.len() - 1];
     let is_worthwhile = |inputs: &&[Part]| {
-        let size = |run: &Run| run.postings.max(1);
-        // A larger run has no filter, so it is made only of runs that have lost theirs.
-        let keeps_filters = sum(inputs, |run| run.terms) <= options.filter_terms
-            || inputs.iter().all(|part| part.filter().is_none());
-        sum(&inputs[..1], size) * SIZE_RATIO <= sum(&inputs[1..], size)
-            && sum(inputs, size) <= options.run_postings
-            && keeps_filters
+        bytes(&inputs[..1]) * options.merge_ratio <= bytes(&inputs[1..]) && bytes(inputs) <= options.run_bytes
     };
     (0..runs.len()).find_map(|first| {
         let ends = first + 2..=runs.len().min(first + MAX_MERGE_INPUTS);

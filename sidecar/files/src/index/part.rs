@@ -1,16 +1,17 @@
 //! The parts of the index, and the list of them at one moment.
 
+use crate::history::builder::TableBuilder;
+use crate::history::postings::Filters;
 use crate::index::run::Run;
-use crate::search::BloomFilter;
-use crate::search::{Direction, Item, Posting, Span};
+use crate::index::types::Error;
+use crate::search::{Direction, Item, PostingSource, Span, TermCursor};
 use parking_lot::RwLock;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// The newest postings. It only grows, and each view ignores what lies beyond its own end.
-pub(crate) type Memtable = RwLock<BTreeSet<Posting>>;
+/// The newest entries. It only grows, and each view ignores what lies beyond its own end.
+pub(crate) type Memtable = RwLock<TableBuilder>;
 
-/// Where a part's postings are.
+/// Where a part's tables are.
 #[derive(Clone, Debug)]
 pub(crate) enum Source {
     Memory {
@@ -20,11 +21,12 @@ pub(crate) enum Source {
     },
     Disk {
         run: Arc<Run>,
-        filter: Option<Arc<BloomFilter>>,
+        /// `None` if they do not fit into memory.
+        filters: Option<Arc<Filters>>,
     },
 }
 
-/// All postings of the entries in a span.
+/// The tables of the entries in a span.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
     pub(crate) span: Span,
@@ -32,23 +34,16 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    pub(crate) fn of_run(run: Run, filter: Option<BloomFilter>) -> Part {
+    pub(crate) fn of_run(run: Run, filters: Option<Filters>) -> Part {
         Part {
-            span: run.name.span,
-            source: Source::Disk { run: Arc::new(run), filter: filter.map(Arc::new) },
+            span: run.file.span,
+            source: Source::Disk { run: Arc::new(run), filters: filters.map(Arc::new) },
         }
     }
 
     pub(crate) fn run(&self) -> Option<&Arc<Run>> {
         match &self.source {
             Source::Disk { run, .. } => Some(run),
-            Source::Memory { .. } => None,
-        }
-    }
-
-    pub(crate) fn filter(&self) -> Option<&BloomFilter> {
-        match &self.source {
-            Source::Disk { filter, .. } => filter.as_deref(),
             Source::Memory { .. } => None,
         }
     }
@@ -79,21 +74,28 @@ impl Part {
     pub(crate) fn may_contain(&self, term: u64, span: Span) -> bool {
         match &self.source {
             Source::Memory { table, .. } => nearest(table, term, span, Direction::Forward).is_some(),
-            Source::Disk { filter, .. } => filter.as_ref().is_none_or(|filter| filter.may_contain(term)),
+            Source::Disk { filters, .. } => filters.as_ref().is_none_or(|filters| filters.may_contain(term)),
         }
     }
 }
 
 /// The term's first or last index in a span that is not empty.
-pub(crate) fn nearest(table: &Memtable, term: u64, span: Span, direction: Direction) -> Option<u64> {
+fn nearest(table: &Memtable, term: u64, span: Span, direction: Direction) -> Option<u64> {
     let table = table.read();
-    // A range with one bound takes one search of the tree instead of two.
-    match direction {
-        Direction::Forward => table.range(Posting { term, index: span.first }..).next(),
-        Direction::Backward => table.range(..=Posting { term, index: span.last }).next_back(),
+    let indexes = table.postings.of_term(term);
+    let found = match direction {
+        Direction::Forward => indexes.get(indexes.partition_point(|index| *index < span.first)),
+        Direction::Backward => indexes[..indexes.partition_point(|index| *index <= span.last)].last(),
+    };
+    found.copied().filter(|index| span.contains(*index))
+}
+
+impl PostingSource for &Memtable {
+    type Error = Error;
+
+    fn seek(&mut self, cursor: &mut TermCursor, rest: Span) -> Result<Option<u64>, Error> {
+        Ok(nearest(self, cursor.term, rest, cursor.direction))
     }
-    .filter(|posting| posting.term == term && span.contains(posting.index))
-    .map(|posting| posting.index)
 }
 
 /// The index at one moment.
@@ -108,6 +110,10 @@ pub(crate) struct Version {
 }
 
 impl Version {
+    pub(crate) fn contains(&self, part: &Part) -> bool {
+        self.parts.iter().any(|own| own.is_same(part))
+    }
+
     /// The end of the hole after `through`; `u64::MAX` if no part follows.
     pub(crate) fn hole_end(&self) -> u64 {
         let following = self.parts.iter().find(|part| part.span.first > self.through);
@@ -128,9 +134,9 @@ impl Version {
         for part in self.parts.iter_mut().rev() {
             match &mut part.source {
                 Source::Memory { is_frozen, .. } => *is_frozen |= part.span.last != self.through,
-                Source::Disk { filter, .. } => {
-                    filter.take_if(|filter| filter.bytes().len() > filter_bytes);
-                    filter_bytes -= filter.as_ref().map_or(0, |filter| filter.bytes().len());
+                Source::Disk { filters, .. } => {
+                    filters.take_if(|filters| filters.bytes > filter_bytes);
+                    filter_bytes -= filters.as_ref().map_or(0, |filters| filters.bytes);
                 }
             }
         }

@@ -3,13 +3,9 @@
 use crate::index::part::{Memtable, Part, Source, Version};
 use crate::index::types::{Error, Options};
 use crate::search::{Posting, Span};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::Mutex;
 use std::sync::Arc;
-
-/// Searches that may have a file open at the same time; each has one.
-const MAX_OPEN_FILES: usize = 8;
-/// Approximate memory of a posting in a memtable, in bytes.
-const MEMTABLE_POSTING_BYTES: usize = 28;
+use synod_log::value::LogEntry;
 
 /// A tag index; clones share it. No method does I/O.
 #[derive(Clone, Debug)]
@@ -19,8 +15,6 @@ pub struct Index(Arc<Inner>);
 struct Inner {
     options: Options,
     version: Mutex<Arc<Version>>,
-    open_files: Mutex<usize>,
-    file_closed: Condvar,
 }
 
 /// What the index takes.
@@ -32,26 +26,14 @@ pub struct Usage {
     pub disk_bytes: u64,
     /// Number of memtables.
     pub memtables: usize,
-    /// Approximate bytes of memtables, filters and fences.
+    /// Approximate bytes of memtables and filters.
     pub memory_bytes: usize,
-}
-
-/// The right to have one file open.
-#[derive(Debug)]
-pub(crate) struct FilePermit<'a>(&'a Inner);
-
-impl Drop for FilePermit<'_> {
-    fn drop(&mut self) {
-        *self.0.open_files.lock() -= 1;
-        self.0.file_closed.notify_one();
-    }
 }
 
 impl Index {
     /// An empty index. [`crate::index::Compactor::open`] adds what is on the disk.
     pub fn new(options: Options) -> Index {
-        let (version, open_files, file_closed) = Default::default();
-        Index(Arc::new(Inner { options, version, open_files, file_closed }))
+        Index(Arc::new(Inner { options, version: Mutex::default() }))
     }
 
     /// The index up to which every retained entry is covered. Damage lowers it.
@@ -69,12 +51,16 @@ impl Index {
             .then(|| Span { first: version.through + 1, last: version.hole_end() })
     }
 
-    /// Adds all postings of the entries in `span`. Returns false, and changes nothing, unless the span is the beginning of
-    /// [`Index::missing`]: damage or a trim may have moved that since the caller asked.
+    /// Adds the entries in `span`, and all their postings in the order of the log. `entries` are the first of the span, and
+    /// any further ones have no names.
+    ///
+    /// Returns false, and changes nothing, unless the span is the beginning of [`Index::missing`]: damage or a trim may have
+    /// moved that since the caller asked.
     ///
     /// # Panics
-    /// If a posting lies outside of the span.
-    pub fn append(&self, span: Span, postings: &[Posting]) -> bool {
+    /// If an entry or a posting lies outside of the span, or the postings of a term are out of order.
+    pub fn append(&self, span: Span, entries: &[LogEntry], postings: &[Posting]) -> bool {
+        assert!(entries.len() as u64 <= span.len(), "an entry outside of {span:?}");
         assert!(postings.iter().all(|posting| span.contains(posting.index)), "a posting outside of {span:?}");
         let options = self.0.options;
         self.update(|version| {
@@ -86,10 +72,18 @@ impl Index {
                 Some(Part { span, source: Source::Memory { table, .. } }) => (span.first, table),
                 _ => (span.first, Arc::<Memtable>::default()),
             };
-            table.write().extend(postings);
+            let mut builder = table.write();
+            for (index, logged) in (span.first..).zip(entries) {
+                builder.add_entry(synod_log::Index(index), logged);
+            }
+            for posting in postings {
+                builder.postings.add(*posting);
+            }
             let span = Span { first, last: span.last };
-            let is_frozen =
-                table.read().len() >= options.memtable_postings || span.len() >= options.memtable_entries;
+            let is_frozen = builder.postings.len() >= options.memtable_postings
+                || builder.bytes() >= options.memtable_bytes
+                || span.len() >= options.memtable_entries;
+            drop(builder);
             version.parts.push(Part { span, source: Source::Memory { table, is_frozen } });
             true
         })
@@ -130,12 +124,12 @@ impl Index {
             match &part.source {
                 Source::Memory { table, .. } => {
                     usage.memtables += 1;
-                    usage.memory_bytes += table.read().len() * MEMTABLE_POSTING_BYTES;
+                    usage.memory_bytes += table.read().bytes();
                 }
-                Source::Disk { run, filter } => {
+                Source::Disk { run, filters } => {
                     usage.runs += 1;
-                    usage.disk_bytes += run.file_bytes;
-                    usage.memory_bytes += run.memory_bytes() + filter.as_ref().map_or(0, |f| f.bytes().len());
+                    usage.disk_bytes += run.bytes;
+                    usage.memory_bytes += filters.as_ref().map_or(0, |filters| filters.bytes);
                 }
             }
         }
@@ -163,17 +157,9 @@ impl Index {
     pub(crate) fn record_error(&self, error: Error) -> Error {
         if let Error::Damaged { file, .. } = &error {
             self.update(|version| {
-                version.parts.retain(|part| part.run().is_none_or(|run| run.path != *file))
+                version.parts.retain(|part| part.run().is_none_or(|run| run.file.path != *file))
             });
         }
         error
-    }
-
-    /// Blocks until a search may open a file.
-    pub(crate) fn acquire_file_permit(&self) -> FilePermit<'_> {
-        let mut open = self.0.open_files.lock();
-        self.0.file_closed.wait_while(&mut open, |open| *open >= MAX_OPEN_FILES);
-        *open += 1;
-        FilePermit(&self.0)
     }
 }

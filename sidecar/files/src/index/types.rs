@@ -1,5 +1,6 @@
 //! The types of the interface.
 
+use crate::history;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -10,13 +11,15 @@ pub struct Options {
     pub memtable_postings: usize,
     /// Entries, with or without terms, at which a memtable is written. It bounds what a restart reads from the log.
     pub memtable_entries: u64,
+    /// Memory at which a memtable is written, in bytes. Only many long names reach it.
+    pub memtable_bytes: usize,
     /// Memtables that may wait for the disk; with more, the index accepts no postings.
     pub pending_memtables: usize,
-    /// Most postings in a merged run.
-    pub run_postings: u64,
-    /// Most terms in a run with a Bloom filter. It bounds the memory of a merge.
-    pub filter_terms: u64,
-    /// Memory for Bloom filters, in bytes. The oldest runs are searched without one.
+    /// A run is merged with the following ones once they are this many times as large.
+    pub merge_ratio: u64,
+    /// The most bytes that are merged into one run.
+    pub run_bytes: u64,
+    /// Memory for Bloom filters, in bytes. Those of the oldest runs are read through the cache instead.
     pub filter_bytes: usize,
 }
 
@@ -25,9 +28,11 @@ impl Default for Options {
         Options {
             memtable_postings: 65_536,
             memtable_entries: 262_144,
+            memtable_bytes: 4 << 20,
             pending_memtables: 3,
-            run_postings: 80_000_000,
-            filter_terms: 1_200_000,
+            // With the default distance between seals, a posting is then merged at most once.
+            merge_ratio: 7,
+            run_bytes: 1 << 30,
             filter_bytes: 14 << 20,
         }
     }
@@ -62,15 +67,16 @@ impl Error {
     pub(crate) fn unavailable(file: &Path, source: io::Error) -> Error {
         Error::Unavailable { file: file.to_owned(), source }
     }
+}
 
-    /// Classifies a failed read: a shortage of memory or descriptors says nothing about the file.
-    pub(crate) fn of_read(file: &Path, source: io::Error) -> Error {
-        const ENOMEM: i32 = 12;
-        const ENFILE: i32 = 23;
-        const EMFILE: i32 = 24;
-        match source.raw_os_error() {
-            Some(ENOMEM | ENFILE | EMFILE) => Error::unavailable(file, source),
-            _ => Error::damaged(file, source),
+impl From<history::Error> for Error {
+    fn from(error: history::Error) -> Error {
+        match error {
+            history::Error::Damaged { file, why } => Error::Damaged { file, why },
+            history::Error::Missing { file } | history::Error::Evicted { file } => {
+                Error::damaged(&file, "it is missing")
+            }
+            history::Error::Io { file, error } => Error::Unavailable { file, source: error },
         }
     }
 }

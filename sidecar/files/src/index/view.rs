@@ -1,8 +1,6 @@
 //! Searches in the index as it was at one moment.
 
 use crate::index::part::{Part, Source, Version};
-use crate::index::part_reader::PartReader;
-use crate::index::run::RunScan;
 use crate::index::tree::Index;
 use crate::index::types::Error;
 use crate::search::Search;
@@ -79,8 +77,13 @@ impl View {
                 *search.budget = search.budget.saturating_sub(items.len());
                 continue;
             }
-            let reader = PartReader::new(&self.index, part);
-            resume_at = search.run(reader, span).map_err(|error| self.index.record_error(error))?;
+            let result = match &part.source {
+                Source::Memory { table, .. } => search.run(&**table, span),
+                Source::Disk { run, filters } => {
+                    search.run(run.postings(filters.as_deref()), span).map_err(Error::from)
+                }
+            };
+            resume_at = result.map_err(|error| self.index.record_error(error))?;
             if resume_at.is_some() {
                 break;
             }
@@ -88,7 +91,7 @@ impl View {
         Ok(Matches { indexes: search.found, resume_at })
     }
 
-    /// Reads the whole of the first part that has entries after `after`, and checks its checksums, order and filter.
+    /// Reads the whole of the first part that has entries after `after`, and checks its checksums and filters.
     /// Returns its span after `after` and the fingerprint of the postings there, for a comparison with the log; `None`
     /// at the end of the view. Blocks.
     ///
@@ -104,26 +107,16 @@ impl View {
 }
 
 fn fingerprint(part: &Part, span: Span) -> Result<Fingerprint, Error> {
-    let mut fingerprint = Fingerprint::default();
     match &part.source {
         Source::Memory { table, .. } => {
-            table
-                .read()
-                .iter()
-                .filter(|posting| span.contains(posting.index))
-                .for_each(|p| fingerprint.add(*p));
-        }
-        Source::Disk { run, .. } => {
-            let mut scan = RunScan::new(run.clone());
-            while let Some(posting) = scan.next_posting()? {
-                if !part.may_contain(posting.term, span) {
-                    return Err(run.damaged("its filter lacks a term"));
-                }
+            let mut fingerprint = Fingerprint::default();
+            for posting in table.read().postings.unsorted() {
                 if span.contains(posting.index) {
                     fingerprint.add(posting);
                 }
             }
+            Ok(fingerprint)
         }
+        Source::Disk { run, filters } => run.verify(span, filters.as_deref()),
     }
-    Ok(fingerprint)
 }

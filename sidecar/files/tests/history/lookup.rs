@@ -1,10 +1,8 @@
-//! Compares the file index and the name index with the entries that they are derived from.
+//! Compares the file index with the entries that it is derived from.
 
 use super::*;
 use std::path::PathBuf;
-use synod_files::history::{
-    FileCompactor, FileIndex, FileSource, LOOKUP_FOLDER, LastEntry, NameIndex, NameKind,
-};
+use synod_files::history::{FileCompactor, FileIndex, FileSource, LOOKUP_FOLDER};
 use synod_log::history::Manifest;
 
 /// The indexes that each file covers.
@@ -203,79 +201,4 @@ fn purge_forgets_replaced_files_with_or_without_space() {
         log.reopen();
         assert_eq!(log.index.unindexed_files(&before), unindexed);
     }
-}
-
-fn named_entries() -> Vec<LogEntry> {
-    entries(2_000).into_iter().map(|(_, logged)| logged).collect()
-}
-
-fn record(index: &NameIndex, log: &[LogEntry], after: u64, through: u64) {
-    index.record(
-        Range { after: Index(after), through: Index(through) },
-        &log[after as usize..through as usize],
-    );
-}
-
-/// Compares each part with its entries, and returns how many entries the parts cover.
-fn check_parts(index: &NameIndex, log: &[LogEntry]) -> u64 {
-    let (mut after, mut covered) = (Index(0), 0);
-    while let Some(part) = index.part_after(after) {
-        assert!(part.range.after >= after);
-        for (kind, from) in [(NameKind::Stream, "order:5"), (NameKind::Type, "")] {
-            let (mut expected, mut found) = (BTreeMap::new(), Vec::new());
-            for at in part.range.after.0..part.range.through.0 {
-                let logged = &log[at as usize];
-                let names = match kind {
-                    NameKind::Stream => Vec::from_iter(logged.entry.tags()),
-                    NameKind::Type => Vec::from_iter(logged.entry.event_type()),
-                };
-                for name in names.into_iter().filter(|name| *name >= from) {
-                    expected.insert(name.to_owned(), LastEntry::new(Index(at + 1), logged));
-                }
-            }
-            let mut visit = |name: &str, last| {
-                found.push((name.to_owned(), last));
-                true
-            };
-            part.visit(kind, from, &mut visit).unwrap();
-            found.sort_by_key(|(_, last)| last.index);
-            assert_eq!(BTreeMap::from_iter(found), expected);
-        }
-        covered += part.range.through.0 - part.range.after.0;
-        after = part.range.through;
-    }
-    covered
-}
-
-#[test]
-fn names_are_recorded_in_any_order_and_in_bounded_memory() {
-    let (dir, log) = (tempfile::tempdir().unwrap(), named_entries());
-    let index = NameIndex::new(dir.path(), &Cache::default(), 32 << 10);
-    record(&index, &log, 0, 2_000);
-    assert!((100..500).contains(&check_parts(&index, &log)), "nothing was flushed");
-    for round in 0..40 {
-        while index.flush().unwrap() {}
-        let after = random(round) % 1_900;
-        record(&index, &log, after, after + random(after) % 100);
-        index.remove(|range| range.contains(Index(random(after) % 2_000))).unwrap();
-        check_parts(&index, &log);
-    }
-    for after in (0..2_000).step_by(20) {
-        while index.flush().unwrap() {}
-        record(&index, &log, after, after + 20);
-    }
-    assert_eq!(check_parts(&index, &log), 2_000);
-}
-
-#[test]
-fn purged_names_are_removed_under_a_reader_and_do_not_return() {
-    let (dir, log) = (tempfile::tempdir().unwrap(), named_entries());
-    let index = NameIndex::new(dir.path(), &Cache::default(), 32 << 10);
-    record(&index, &log, 0, 200);
-    assert!(index.flush().unwrap());
-    let _held = index.part_after(Index(0));
-    index.purge(Index(1)).unwrap();
-    assert!(runs_in(dir.path()).is_empty());
-    record(&index, &log, 0, 200);
-    assert_eq!(check_parts(&index, &log), 199);
 }

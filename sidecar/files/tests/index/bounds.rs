@@ -1,10 +1,12 @@
 //! Bounds on files, memory and the work of a search.
 
-use crate::index::fixture::{EVERYTHING, Fixture, all_of, options, term};
-use synod_files::index::{Direction, Item, Options, Progress, SpaceBudget};
+use crate::index::fixture::{EVERYTHING, Fixture, PLENTY, all_of, options, term};
+use synod_files::history::{LastEntry, NameKind};
+use synod_files::index::{Compactor, Direction, Item, Options, Progress, SpaceBudget, Span};
 
 fn unique_keys(options: Options, keys: u64) -> Fixture {
     let mut fixture = Fixture::new(options);
+    fixture.has_names = false;
     (0..keys).for_each(|key| fixture.push([key]));
     fixture.catch_up();
     fixture
@@ -32,12 +34,11 @@ fn runs_are_few_and_filters_decide_most_misses() {
 
 #[test]
 fn filters_stay_within_their_memory() {
-    let options = Options { filter_bytes: 4_096, filter_terms: 1_100, ..options(64) };
+    let options = Options { filter_bytes: 4_096, ..options(64) };
     let mut fixture = unique_keys(options, 64_000);
     for _ in 0..2 {
         let usage = fixture.index.usage();
-        let fences = (64_000 / 64 + usage.runs) * 24;
-        assert!(usage.memory_bytes <= 4_096 + fences && usage.runs <= 24, "{usage:?}");
+        assert!(usage.memory_bytes <= 4_096 && usage.runs <= 24, "{usage:?}");
         fixture.restart();
     }
 }
@@ -50,6 +51,72 @@ fn full_disk_bounds_the_memtables() {
     assert_eq!(fixture.compactor.step(SpaceBudget { flush: 0, merge: 0 }).unwrap(), Progress::Blocked);
     assert_eq!((fixture.index.through(), fixture.index.usage().memtables, fixture.files()), (256, 4, vec![]));
     fixture.catch_up();
+}
+
+#[test]
+fn full_disk_bounds_the_names_in_memory() {
+    let mut fixture = Fixture::new(Options { memtable_bytes: 8_000, ..Options::default() });
+    (0..2_000).for_each(|stream| fixture.push([stream]));
+    while fixture.feed(1) {}
+    let usage = fixture.index.usage();
+    assert!(fixture.index.through() < 500 && usage.memory_bytes < 4 * 12_000, "{usage:?}");
+}
+
+#[test]
+fn listing_of_a_memtable_skips_what_follows_a_rejected_name() {
+    let mut fixture = Fixture::new(Options::default());
+    (0..5_000).for_each(|stream| fixture.push([stream]));
+    fixture.catch_up();
+    fixture.check_names(NameKind::Stream, "").unwrap();
+    let (part, mut wanted, mut rejected) = (fixture.index.names_after(0).unwrap(), 0, 0);
+    let mut visit = |name: &str, _| {
+        *(if name < "8" { &mut wanted } else { &mut rejected }) += 1;
+        name < "8"
+    };
+    part.visit(NameKind::Stream, "", &mut visit).unwrap();
+    assert_eq!(wanted, (0..5_000).filter(|stream| format!("{:x}", term(*stream)).as_str() < "8").count());
+    assert!(rejected < 50, "{rejected}");
+}
+
+/// Whatever the compactor is doing when a purge comes, the purged names leave the disk once no listing reads them.
+#[test]
+fn purge_reaches_the_names_in_runs_and_in_merges() {
+    for steps in 0..12 {
+        let mut fixture = Fixture::new(options(64));
+        (0..400).for_each(|stream| fixture.push([stream]));
+        for _ in 0..steps {
+            fixture.feed(64);
+            fixture.compactor.step(PLENTY).unwrap();
+        }
+        let (folder, held) = (fixture.dir.path().join("index"), fixture.index.names_after(0));
+        fixture.trim(70);
+        fixture.index.discard(Span { first: 1, last: 70 });
+        fixture.compact();
+        assert_eq!(Compactor::has_files_through(&folder, 70).unwrap(), steps > 0);
+        drop(held);
+        fixture.compact();
+        fixture.catch_up();
+        assert!(!Compactor::has_files_through(&folder, 70).unwrap());
+        fixture.check_names(NameKind::Stream, "").unwrap();
+    }
+}
+
+/// A purge trusts the range in the name of a run.
+#[test]
+fn rewritten_run_has_no_names_from_before_its_range() {
+    let mut fixture = Fixture::new(options(64));
+    (0..64).for_each(|stream| fixture.push([stream]));
+    fixture.catch_up();
+    fixture.trim(60);
+    fixture.compact();
+    let (part, mut indexes) = (fixture.index.names_after(0).unwrap(), Vec::new());
+    let mut visit = |_: &str, last: LastEntry| {
+        indexes.push(last.index.0);
+        true
+    };
+    part.visit(NameKind::Stream, "", &mut visit).unwrap();
+    indexes.sort_unstable();
+    assert_eq!((part.span().first, indexes), (61, vec![61, 62, 63, 64]));
 }
 
 #[test]

@@ -3,11 +3,12 @@
 use crate::index::fixture::{EVERYTHING, Fixture, all_of, options, search_in_pages};
 use std::fs;
 use std::path::Path;
+use synod_files::history::NameKind;
 use synod_files::index::{Direction, Error, Span};
 
 const STREAMS: u64 = 5;
 
-/// An index of two runs with two blocks each. Logs with different `shift` differ in every entry.
+/// An index of two runs with two leaves of postings each. Logs with different `shift` differ in every entry.
 fn two_runs(owner: &'static [u8], shift: u64) -> Fixture {
     let mut fixture = Fixture::new(options(640));
     fixture.owner = owner;
@@ -18,7 +19,7 @@ fn two_runs(owner: &'static [u8], shift: u64) -> Fixture {
     fixture
 }
 
-/// Reads every stream, and with them every block. Returns whether damage was found.
+/// Reads every stream and every name. Returns whether damage was found.
 fn check_answers(fixture: &Fixture, expected: &[Vec<u64>]) -> bool {
     let view = fixture.index.view();
     let mut is_found = view.through() < fixture.last();
@@ -32,7 +33,28 @@ fn check_answers(fixture: &Fixture, expected: &[Vec<u64>]) -> bool {
             Err(error) => panic!("{error}"),
         }
     }
+    for kind in [NameKind::Stream, NameKind::Type] {
+        match fixture.check_names(kind, "") {
+            Ok(()) => {}
+            Err(Error::Damaged { .. }) => is_found = true,
+            Err(error) => panic!("{error}"),
+        }
+    }
     is_found
+}
+
+/// Reads every block from the disk, as the scrubber does. Returns whether damage was found.
+fn scrub(fixture: &Fixture) -> bool {
+    let view = fixture.index.view();
+    let mut after = 0;
+    while after < fixture.last() {
+        match view.verify_part(after) {
+            Ok(Some((span, _))) => after = span.last,
+            Ok(None) | Err(Error::Damaged { .. }) => return true,
+            Err(error) => panic!("{error}"),
+        }
+    }
+    false
 }
 
 /// Replaces each file by each of its `versions` (`None` deletes it), before a start and while the index is in use.
@@ -50,10 +72,13 @@ fn check_each_version(versions: impl Fn(&Path, &[u8]) -> Vec<Option<Vec<u8>>>) {
             originals.iter().for_each(|(bytes, file)| fs::write(file, bytes).unwrap());
             assert!(fixture.restart().is_empty());
             version.map_or_else(|| fs::remove_file(file), |bytes| fs::write(file, bytes)).unwrap();
-            // The fences and the filter are in memory, so their damage shows only at the next start.
-            check_answers(&fixture, &expected);
+            // The footer and the filters are in memory, so searches notice their damage only after the next start.
+            let is_found = check_answers(&fixture, &expected);
+            assert!(is_found || scrub(&fixture), "the damage to {file:?} went unnoticed");
             fixture.restart();
-            assert!(check_answers(&fixture, &expected), "the damage to {file:?} went unnoticed");
+            // Nothing but the scrubber and a merge reads the table of tombstones.
+            let is_found = check_answers(&fixture, &expected);
+            assert!(is_found || scrub(&fixture), "the damage to {file:?} went unnoticed after a start");
             assert!(fixture.index.through() < fixture.last());
             fixture.catch_up();
             assert!(!check_answers(&fixture, &expected));
@@ -120,11 +145,23 @@ fn only_the_damaged_range_is_rebuilt() {
     fs::write(&fixture.files()[0], b"").unwrap();
     assert!(matches!(fixture.index.view().verify_part(0), Err(Error::Damaged { .. })));
     assert_eq!(fixture.index.missing(), Some(Span { first: 1, last: 640 }));
-    assert!(!fixture.index.append(Span { first: 1, last: 641 }, &[]));
+    assert!(!fixture.index.append(Span { first: 1, last: 641 }, &[], &[]));
     assert!(fixture.feed(640));
     assert_eq!(fixture.index.through(), 1_280);
     fixture.compact();
     assert_eq!(fixture.files().len(), 2);
+}
+
+#[test]
+fn scrubber_reads_past_the_cache() {
+    let fixture = two_runs(b"a cluster", 0);
+    let expected = Vec::from_iter((0..STREAMS).map(|stream| fixture.scan(&[all_of(&[stream])], EVERYTHING)));
+    assert!(!check_answers(&fixture, &expected) && !scrub(&fixture));
+    let mut bytes = fs::read(&fixture.files()[0]).unwrap();
+    bytes[20] ^= 1;
+    fs::write(&fixture.files()[0], bytes).unwrap();
+    assert!(!check_answers(&fixture, &expected), "the block is not cached, so this test proves nothing");
+    assert!(scrub(&fixture));
 }
 
 #[test]
@@ -136,7 +173,7 @@ fn crash_during_a_merge_loses_nothing() {
     let merged = fixture.files();
     assert_eq!(merged.len(), 2);
     inputs.iter().for_each(|(bytes, file)| fs::write(file, bytes).unwrap());
-    fs::write(merged[0].with_extension("tmp"), b"the beginning of a run").unwrap();
+    fs::write(merged[0].with_file_name("unfinished-0"), b"the beginning of a run").unwrap();
     assert!(fixture.restart().is_empty());
     assert_eq!((fixture.files(), fixture.index.through()), (merged, 3_200));
 }

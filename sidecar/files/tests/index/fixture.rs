@@ -1,9 +1,13 @@
 //! A log in memory with its index in a folder, and a full scan to compare it with.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
+use synod_files::history::{Cache, LastEntry, NameKind};
 use synod_files::index::{
     Compactor, Direction, Error, Index, Item, Options, Posting, Progress, SpaceBudget, Span, View,
 };
+use synod_log::Time;
+use synod_log::value::{Entry, LogEntry, SystemEntryKind};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -18,8 +22,20 @@ pub(crate) fn all_of(names: &[u64]) -> Item {
     Item { any_of: Vec::new(), all_of: names.iter().copied().map(term).collect() }
 }
 
+/// Options with which four runs are merged.
 pub(crate) fn options(memtable_postings: usize) -> Options {
-    Options { memtable_postings, ..Options::default() }
+    Options { memtable_postings, merge_ratio: 3, ..Options::default() }
+}
+
+/// An entry with a tag for each term. Some are tombstones, and some have no time.
+fn named_entry(index: u64, terms: &[u64]) -> LogEntry {
+    let tags = Vec::from_iter(terms.iter().map(|term| format!("{term:x}")));
+    let entry = match tags.first() {
+        None => Entry::default(),
+        Some(tag) if index.is_multiple_of(7) => Entry::tombstone(tag, SystemEntryKind::Delete).unwrap(),
+        Some(_) => Entry::default().with_tags(&format!("type-{}", index % 3), &tags).unwrap(),
+    };
+    LogEntry { time: (index % 50 > 3).then_some(Time(index / 5)), entry }
 }
 
 pub(crate) struct Fixture {
@@ -28,6 +44,9 @@ pub(crate) struct Fixture {
     options: Options,
     /// The terms of each entry, from index 1 on.
     pub(crate) log: Vec<Vec<u64>>,
+    entries: Vec<LogEntry>,
+    /// Whether the index gets the entries, or only their postings.
+    pub(crate) has_names: bool,
     pub(crate) trimmed: u64,
     pub(crate) index: Index,
     pub(crate) compactor: Compactor,
@@ -38,15 +57,27 @@ impl Fixture {
         // In memory if possible: these tests sync thousands of files.
         let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let (index, owner) = (Index::new(options), b"a cluster");
-        let (compactor, _) = Compactor::open(&index, &dir.path().join("index"), owner, 0).unwrap();
-        Fixture { dir, owner, options, log: Vec::new(), trimmed: 0, index, compactor }
+        let (compactor, _) =
+            Compactor::open(&index, &dir.path().join("index"), owner, 0, &Cache::default()).unwrap();
+        Fixture {
+            dir,
+            owner,
+            options,
+            log: Vec::new(),
+            entries: Vec::new(),
+            has_names: true,
+            trimmed: 0,
+            index,
+            compactor,
+        }
     }
 
     /// Loses what is in memory. Returns the damage that the start found.
     pub(crate) fn restart(&mut self) -> Vec<Error> {
         self.index = Index::new(self.options);
         let dir = self.dir.path().join("index");
-        let (compactor, damage) = Compactor::open(&self.index, &dir, self.owner, self.last()).unwrap();
+        let (compactor, damage) =
+            Compactor::open(&self.index, &dir, self.owner, self.last(), &Cache::default()).unwrap();
         self.compactor = compactor;
         self.index.trim(self.trimmed);
         damage
@@ -60,6 +91,9 @@ impl Fixture {
         let mut terms: Vec<u64> = names.into_iter().map(term).collect();
         terms.sort_unstable();
         terms.dedup();
+        // The log may have been rolled back.
+        self.entries.truncate(self.log.len());
+        self.entries.push(named_entry(self.last() + 1, &terms));
         self.log.push(terms);
     }
 
@@ -78,7 +112,10 @@ impl Fixture {
     pub(crate) fn feed(&self, entries: u64) -> bool {
         let Some(missing) = self.index.missing() else { return false };
         let available = Span { first: 1, last: self.last().min(missing.first + entries - 1) };
-        missing.intersect(available).is_some_and(|span| self.index.append(span, &self.postings(span)))
+        let Some(span) = missing.intersect(available) else { return false };
+        let entries =
+            if self.has_names { &self.entries[span.first as usize - 1..span.last as usize] } else { &[] };
+        self.index.append(span, entries, &self.postings(span))
     }
 
     pub(crate) fn compact(&mut self) {
@@ -98,6 +135,36 @@ impl Fixture {
         let mut files: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
         files.sort();
         files
+    }
+
+    /// Compares the names from `from` on in each part, also after a hole, with a full scan.
+    pub(crate) fn check_names(&self, kind: NameKind, from: &str) -> Result<(), Error> {
+        let mut after = self.trimmed;
+        while let Some(part) = self.index.names_after(after) {
+            let (mut found, mut expected) = (BTreeMap::new(), BTreeMap::<String, _>::new());
+            part.visit(kind, from, &mut |name, last| {
+                assert!(last.index.0 <= after || found.insert(name.to_owned(), last).is_none());
+                true
+            })?;
+            for last in found.values_mut() {
+                last.time = part.time(last.index)?;
+            }
+            for index in (part.span().first.max(after + 1)..=part.span().last).rev() {
+                let logged = &self.entries[index as usize - 1];
+                let record = |name: &str| {
+                    if name >= from && !expected.contains_key(name) {
+                        expected.insert(name.to_owned(), LastEntry::new(synod_log::Index(index), logged));
+                    }
+                };
+                match kind {
+                    NameKind::Stream => logged.entry.tags().for_each(record),
+                    NameKind::Type => logged.entry.event_type().into_iter().for_each(record),
+                }
+            }
+            assert_eq!(found, expected);
+            after = part.span().last;
+        }
+        Ok(())
     }
 
     /// The matches in a span by a full scan, oldest first.

@@ -3,6 +3,7 @@
 use crate::index::fixture::{Fixture, PLENTY, search_in_pages, term};
 use proptest::collection::vec;
 use proptest::prelude::*;
+use synod_files::history::NameKind;
 use synod_files::index::{Direction, Error, Fingerprint, Item, Options, Span, View};
 
 /// Positions are thousandths of the log's length.
@@ -23,6 +24,8 @@ enum Action {
     /// Takes the view that later searches use as well.
     KeepView,
     Search(Query),
+    /// Lists the streams and the types from this name on.
+    List(&'static str),
     Verify,
 }
 
@@ -70,6 +73,7 @@ fn action() -> impl Strategy<Value = Action> {
         1 => (700..1_000u64).prop_map(Action::RollBack),
         1 => Just(Action::KeepView),
         8 => query().prop_map(Action::Search),
+        2 => prop_oneof![Just(""), Just("8"), Just("type-1")].prop_map(Action::List),
         1 => Just(Action::Verify),
     ]
 }
@@ -108,7 +112,7 @@ impl Model {
             Action::Discard(at) => self.fixture.index.discard(Span { first: self.at(at), last: self.at(at) }),
             Action::DeleteFile(which) => {
                 let mut files = self.fixture.files();
-                files.retain(|file| file.extension().unwrap() == "run");
+                files.retain(|file| file.extension().is_some_and(|extension| extension == "run"));
                 if !files.is_empty() {
                     std::fs::remove_file(&files[which % files.len()]).unwrap();
                     self.is_damaged = true;
@@ -126,6 +130,7 @@ impl Model {
                     .chain([&self.fixture.index.view()])
                     .for_each(|view| self.search(view, &query));
             }
+            Action::List(from) => self.list(from),
             Action::Verify => self.verify(),
         }
     }
@@ -154,6 +159,12 @@ impl Model {
         }
     }
 
+    fn list(&self, from: &str) {
+        for kind in [NameKind::Stream, NameKind::Type] {
+            self.unless_damaged(self.fixture.check_names(kind, from));
+        }
+    }
+
     fn verify(&self) {
         let (view, mut after) = (self.fixture.index.view(), self.fixture.trimmed);
         while after < view.through() {
@@ -173,11 +184,12 @@ proptest! {
     #[test]
     fn views_answer_like_a_full_scan(
         memtable_postings in prop_oneof![20..100usize, 500..1_500usize],
-        filter_terms in prop_oneof![Just(30), Just(10_000u64)],
+        memtable_bytes in prop_oneof![Just(8_000), Just(1usize << 20)],
+        merge_ratio in prop_oneof![Just(1), Just(3), Just(7u64)],
         filter_bytes in prop_oneof![Just(128), Just(1usize << 20)],
         actions in vec(action(), 1..120),
     ) {
-        let options = Options { memtable_postings, memtable_entries: 600, filter_terms, filter_bytes, ..Options::default() };
+        let options = Options { memtable_postings, memtable_entries: 600, memtable_bytes, merge_ratio, filter_bytes, ..Options::default() };
         let mut model = Model { fixture: Fixture::new(options), old_view: None, is_damaged: false };
         for action in actions {
             model.apply(action);
@@ -186,5 +198,6 @@ proptest! {
         model.restart();
         model.fixture.catch_up();
         model.verify();
+        model.list("");
     }
 }

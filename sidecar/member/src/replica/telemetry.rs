@@ -79,7 +79,7 @@ pub struct Metrics {
     pub history_files_damaged: Counter,
     /// History files that searches and listings visited.
     pub history_files_searched: Counter,
-    /// Unsealed entries that listings read because the name index lacked them.
+    /// Unsealed entries that listings read because the tag index lacked them.
     pub history_listing_scanned_entries: Counter,
     /// Seals and rewrites that failed at this member.
     pub history_task_failures: Counter,

@@ -33,8 +33,7 @@ pub struct FileCompactor {
 }
 
 impl FileCompactor {
-    /// Loads the runs into `index`, and removes everything else in the folder, including the runs of an earlier
-    /// [`NameIndex`](super::NameIndex). Creates nothing.
+    /// Loads the runs into `index`, and removes everything else in the folder. Creates nothing.
     ///
     /// # Errors
     /// If the folder cannot be read, or a file cannot be removed.

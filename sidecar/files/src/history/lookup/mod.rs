@@ -1,22 +1,14 @@
-//! Two local indexes that spare lookups a pass over the log (docs: design/storage.md, "The file index" and "The name index").
+//! The file index, which says which history files may have a term (docs: design/storage.md, "The file index").
 //!
-//! - [`FileIndex`] says which history files may have a term.
-//! - [`NameIndex`] has the streams and types of the unsealed entries.
-//!
-//! Both are derived, and either may be incomplete at any time. A reader gets what they lack from the log itself.
+//! It is derived, and may be incomplete at any time. A reader searches the files that it lacks.
 
 mod file_compactor;
 mod file_index;
 mod file_run;
-mod name_index;
-mod name_run;
 
 pub use file_compactor::FileCompactor;
 pub use file_index::{FileIndex, FileSource, RunCheck};
 pub(crate) use file_run::{FileTerm, Header};
-pub use name_index::{NameIndex, NamePart};
-pub(crate) use name_run::NameRecord;
-pub use name_run::{LastEntry, NameKind};
 
 use crate::history::block::{BlockWriter, WriteCheck};
 use crate::history::error::Error;
@@ -25,12 +17,12 @@ use std::io::{self, BufWriter};
 use std::path::Path;
 use tempfile::TempPath;
 
-/// The folder of both indexes in a data directory.
+/// The folder of the file index in a data directory.
 pub const LOOKUP_FOLDER: &str = "lookup";
 const BUFFER_BYTES: usize = 64 << 10;
 
 /// Creates a file with a new name in `folder`. It is removed when the path is dropped.
-fn create_run(
+pub(crate) fn create_run(
     folder: &Path,
     prefix: &str,
     check: WriteCheck,

@@ -1,4 +1,4 @@
-//! Maintains the file index and the name index (docs: design/storage.md, "The file index"). No append and no read waits for this.
+//! Maintains the file index (docs: design/storage.md, "The file index"). No append and no read waits for this.
 
 use crate::replica::driver::Handle;
 use crate::replica::files::store::HistoryStore;
@@ -23,7 +23,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Held by the work for one log until its last step on the disk has ended, so that the next log has the folder to itself.
 pub(super) type FolderLock = Arc<Mutex<()>>;
 
-/// The maintenance of both indexes for one log.
+/// The maintenance of the file index for one log.
 #[derive(Default)]
 pub(super) struct LookupWorker {
     purge_requested: AtomicU64,
@@ -60,7 +60,7 @@ impl LookupWorker {
             }
             sleep(RETRY_DELAY).await;
         };
-        tokio::join!(self.maintain_files(handle, &disk, compactor), maintain_names(handle, &disk));
+        self.maintain_files(handle, &disk, compactor).await;
     }
 
     async fn maintain_files(&self, handle: &Handle, disk: &Arc<Disk>, compactor: FileCompactor) {
@@ -69,10 +69,9 @@ impl LookupWorker {
         loop {
             // Read before the manifest, which must be at least as new as the request.
             let requested = self.purge_requested.load(Ordering::Acquire);
-            let purge =
-                (requested > self.purge_completed.load(Ordering::Acquire)).then_some(Index(requested));
+            let is_purge_due = requested > self.purge_completed.load(Ordering::Acquire);
             let (disk, compactor, manifest) = (disk.clone(), compactor.clone(), manifest(handle));
-            let pause = match run_blocking(move || disk.step(&compactor, &manifest, purge)).await {
+            let pause = match run_blocking(move || disk.step(&compactor, &manifest, is_purge_due)).await {
                 Ok(true) => {
                     self.purge_completed.store(requested, Ordering::Release);
                     continue;
@@ -89,15 +88,14 @@ impl LookupWorker {
 }
 
 impl Disk {
-    /// Does the purge if one is given, and else the file index's next step. Returns false if there was nothing to do. Blocks.
+    /// Does the purge if it is due, and else the file index's next step. Returns false if there was nothing to do. Blocks.
     fn step(
         &self,
         compactor: &FileCompactor,
         manifest: &Arc<Manifest>,
-        purge: Option<Index>,
+        is_purge_due: bool,
     ) -> Result<bool, Error> {
-        if let Some(through) = purge {
-            self.store.name_index().purge(through)?;
+        if is_purge_due {
             return compactor.purge(manifest, room(&self.space)).map(|()| true);
         }
         // Slower lookups are better than rejected appends.
@@ -115,25 +113,6 @@ impl Disk {
             }
         }
         result
-    }
-}
-
-async fn maintain_names(handle: &Handle, disk: &Arc<Disk>) {
-    loop {
-        let (disk, sealed) = (disk.clone(), manifest(handle).sealed_through);
-        let step = move || {
-            let names = disk.store.name_index();
-            names.remove(|range| range.through <= sealed)?;
-            if disk.space.level() >= SpaceLevel::Full { Ok(false) } else { names.flush() }
-        };
-        match run_blocking(step).await {
-            Ok(true) => {}
-            Ok(false) => _ = timeout(CHECK_INTERVAL, handle.history_store().names_need_flush()).await,
-            Err(error) => {
-                tracing::warn!(%error, "the name index cannot be written, so listings may be slower; retrying");
-                sleep(RETRY_DELAY).await;
-            }
-        }
     }
 }
 

@@ -4,7 +4,7 @@
 //!   worker      removes garbage, clears the volume for a purge, runs the log's task, reports
 //!   repair      fetches the listed files that are missing or damaged, from peers or else the archive; recalls evicted ones
 //!   eviction    drops the data of files that are in object storage
-//!   lookup      writes the file index and the name index
+//!   lookup      writes the file index
 //!   admission   keeps space for the next task, and slows appends that outrun the seals
 //! ```
 

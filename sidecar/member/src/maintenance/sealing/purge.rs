@@ -48,7 +48,7 @@ impl Purger {
             return;
         }
         let (index, through) = (handle.tag_index().state(), deletions.trimmed);
-        // The index has hashes of the tags. What its parts have of later entries is rebuilt.
+        // The index has the tags and their hashes. What its parts have of later entries is rebuilt.
         index.index.trim(through.0);
         index.index.discard(Span { first: 1, last: through.0 });
         index.feeder.notify_one();

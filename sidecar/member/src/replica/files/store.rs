@@ -8,16 +8,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use synod_files::history::{
-    Cache, Error, FileCompactor, FileIndex, FileReader, FileSource, NameIndex, WriteCheck,
-};
+use synod_files::history::{Cache, Error, FileCompactor, FileIndex, FileReader, FileSource, WriteCheck};
 use synod_log::Digest;
 use synod_log::history::{Content, HistoryFile, LocalCopy, Range};
-use synod_log::value::LogEntry;
-use tokio::sync::{Notify, watch};
-
-/// The most memory for the names of unsealed entries. An eighth of it is used while the disk keeps up.
-const NAME_INDEX_BYTES: usize = 8 << 20;
+use tokio::sync::watch;
 
 #[derive(Debug)]
 struct LocalFile {
@@ -35,8 +29,6 @@ struct Inner {
     cache: Cache,
     cold: Arc<ColdStore>,
     file_index: FileIndex,
-    name_index: NameIndex,
-    names_need_flush: Notify,
     changes: watch::Sender<()>,
     metrics: Arc<Metrics>,
 }
@@ -67,8 +59,6 @@ impl HistoryStore {
         let store = HistoryStore(Arc::new(Inner {
             data_dir: data_dir.to_owned(),
             file_index: FileIndex::default(),
-            name_index: NameIndex::new(data_dir, &cache, NAME_INDEX_BYTES),
-            names_need_flush: Notify::new(),
             files,
             cache,
             cold,
@@ -113,20 +103,9 @@ impl HistoryStore {
         FileCompactor::open(self.file_index(), self.data_dir(), &self.0.cache, check)
     }
 
-    pub(crate) fn name_index(&self) -> &NameIndex {
-        &self.0.name_index
-    }
-
-    /// Passes applied entries to [`NameIndex::record`].
-    pub(crate) fn record_names(&self, range: Range, entries: &[LogEntry]) {
-        if self.0.name_index.record(range, entries) {
-            self.0.names_need_flush.notify_one();
-        }
-    }
-
-    /// Resolves when the name index has a buffer to write.
-    pub(crate) async fn names_need_flush(&self) {
-        self.0.names_need_flush.notified().await;
+    /// The cache of blocks and descriptors, which also serves the runs of the tag index.
+    pub(crate) fn cache(&self) -> &Cache {
+        &self.0.cache
     }
 
     /// Changes when a file arrives, is found damaged, or is removed.

@@ -77,7 +77,10 @@ async fn load(handle: &Handle, space: &Space) -> Option<Compactor> {
     loop {
         let (index, owner) = (state.index.clone(), owner.clone());
         let (folder, applied) = (space.dir().join(FOLDER), handle.recovered_index());
-        match run_blocking(move || Compactor::open(&index, &folder, owner.as_bytes(), applied.0)).await {
+        let cache = handle.history_store().cache().clone();
+        match run_blocking(move || Compactor::open(&index, &folder, owner.as_bytes(), applied.0, &cache))
+            .await
+        {
             Ok((compactor, damage)) => {
                 damage.iter().for_each(|error| state.report(error));
                 return Some(compactor);
@@ -124,7 +127,7 @@ async fn feed(handle: &Handle) {
             continue;
         };
         match read_page(handle, span).await {
-            Ok(page) if index.append(page.span, &page.postings) => {
+            Ok(page) if index.append(page.span, &page.entries, &page.postings) => {
                 state.watches.announce(page.span, &page.postings);
                 unwritten_bytes += page.bytes;
                 if unwritten_bytes >= MEMTABLE_LOG_BYTES && !index.needs_flush() {

@@ -3,7 +3,7 @@
 use crate::replica::driver::{Handle, PageSize};
 use crate::storage::StorageError;
 use synod_files::index::{Posting, Span};
-use synod_log::history::Range;
+use synod_log::value::LogEntry;
 use synod_paxos::Index;
 
 /// Approximate limits of one read from the log.
@@ -11,9 +11,11 @@ const BOUNDS: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
 /// Postings after which a page ends, so that indexing it keeps no thread of the runtime for long.
 const MAX_POSTINGS: usize = 16_384;
 
-/// The postings of consecutive entries.
+/// Consecutive entries, and their postings.
 pub(super) struct Page {
     pub(super) span: Span,
+    /// Empty if no entry of the span has a term.
+    pub(super) entries: Vec<LogEntry>,
     /// In the order of the log.
     pub(super) postings: Vec<Posting>,
     /// The size of the entries that were read.
@@ -21,17 +23,14 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// Reads the postings of the first entries of `span`, which is applied: of one entry at least. The name index gets
-    /// the same entries, so that they are read only once.
+    /// Reads the first entries of `span`, which is applied: one entry at least.
     pub(super) async fn read(handle: &Handle, span: Span) -> Result<Page, StorageError> {
-        let mut page = Page { span, postings: Vec::new(), bytes: 0 };
+        let mut page = Page { span, entries: Vec::new(), postings: Vec::new(), bytes: 0 };
         let last_tagged = handle.position().last_tagged;
-        let (store, after) = (handle.history_store(), Index(span.first).previous());
         if span.first > last_tagged.0 {
-            store.record_names(Range { after, through: Index(span.last) }, &[]);
             return Ok(page);
         }
-        let entries =
+        let mut entries =
             handle.try_entries(Index(span.first), last_tagged.min(Index(span.last)), BOUNDS).await?;
         if entries.is_empty() {
             return Err(StorageError::Damaged {
@@ -39,7 +38,6 @@ impl Page {
                 why: format!("entry {} is missing", span.first),
             });
         }
-        store.record_names(Range { after, through: after.plus(entries.len() as u64) }, &entries);
         let (mut terms, hasher) = (Vec::new(), handle.hasher());
         for (index, logged) in (span.first..).zip(&entries) {
             logged.entry.for_each_term(hasher, |term| terms.push(term));
@@ -53,6 +51,7 @@ impl Page {
                 break;
             }
         }
-        Ok(page)
+        entries.truncate((page.span.last - span.first + 1) as usize);
+        Ok(Page { entries, ..page })
     }
 }

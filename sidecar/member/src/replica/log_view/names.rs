@@ -1,15 +1,16 @@
-//! Lists streams and types: merges the dictionaries of the files with the name index of the unsealed entries.
+//! Lists streams and types: merges the dictionaries of the files with those of the tag index, which has the unsealed entries.
 
 use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
+use crate::replica::tag_index::State;
 use std::collections::BTreeMap;
-use synod_files::history::{FileReader, LastEntry, NameIndex, NameKind};
-use synod_files::index::{Direction, Item};
+use synod_files::history::{FileReader, LastEntry, NameKind};
+use synod_files::index::{Direction, Item, NamePart};
 use synod_log::Index;
 use synod_log::history::{HistoryFile, Range};
 use synod_net::runtime::blocking::run_blocking;
 
-/// What is read at once of the entries that the name index lacks.
+/// What is read at once of the entries that the tag index lacks.
 const PAGE: PageSize = PageSize { entries: 4_096, bytes: 1 << 20 };
 
 /// The smallest `limit` names with a prefix, from `from` on.
@@ -55,7 +56,7 @@ impl Listing {
             return false;
         }
         match self.names.get_mut(name) {
-            Some(known) if known.index < last.index => *known = last,
+            Some(known) if known.index <= last.index => *known = last,
             Some(_) => {}
             None => {
                 if self.is_full() {
@@ -74,11 +75,7 @@ impl Listing {
             NameKind::Stream => {
                 for listed in reader.streams(&from) {
                     let listed = listed?;
-                    let last = LastEntry {
-                        index: listed.last,
-                        time: None,
-                        is_tombstone: listed.tombstone == listed.last,
-                    };
+                    let last = LastEntry::without_time(listed.last, listed.tombstone);
                     if !self.record(&listed.tag, last) {
                         break;
                     }
@@ -132,30 +129,42 @@ impl Listing {
         Ok(self)
     }
 
-    /// Records the names of `range` up to the index's first gap, and returns that gap. Does blocking I/O.
-    fn record_indexed(&mut self, index: &NameIndex, mut range: Range) -> Option<Range> {
+    /// Records the names of a part of the index whose last entries follow `after`. Does blocking I/O.
+    fn record_part(&mut self, part: &NamePart, after: Index) -> Result<(), synod_files::index::Error> {
         let (kind, from) = (self.kind, self.from.clone());
+        // A part may begin among the sealed entries, of which only the files know whether they remain.
+        part.visit(kind, &from, &mut |name, last| {
+            if last.index > after { self.record(name, last) } else { !self.ends_before(name) }
+        })?;
+        if kind == NameKind::Stream {
+            for last in self.names.values_mut() {
+                if last.index > after && last.time.is_none() {
+                    last.time = part.time(last.index)?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Records the names of `range` up to the index's first gap, and returns that gap. Does blocking I/O.
+    fn record_indexed(&mut self, state: &State, mut range: Range) -> Option<Range> {
         while range.after < range.through {
-            let Some(part) = index.part_after(range.after) else { return Some(range) };
-            if part.range.after > range.after {
-                return Some(Range { through: part.range.after.min(range.through), ..range });
+            let Some(part) = state.index.names_after(range.after.0) else { return Some(range) };
+            let (before_part, part_end) = (Index(part.span().first).previous(), Index(part.span().last));
+            if before_part > range.after {
+                return Some(Range { through: before_part.min(range.through), ..range });
             }
-            // A part may begin among the sealed entries, of which only the files know whether they remain.
-            let visited = part.visit(kind, &from, &mut |name, last| {
-                if last.index > range.after { self.record(name, last) } else { !self.ends_before(name) }
-            });
-            if let Err(error) = visited {
-                let removal = index.remove(|other| other == part.range);
-                tracing::debug!(%error, ?removal, "a part of the name index is read from the log again");
+            if let Err(error) = self.record_part(&part, range.after) {
+                state.report(&error);
                 // The whole part, even beyond `range`: the listing may already have some of its newest names.
-                return Some(Range { through: part.range.through, ..range });
+                return Some(Range { through: part_end, ..range });
             }
-            range.after = part.range.through;
+            range.after = part_end;
         }
         None
     }
 
-    /// Records the names of a gap from the log, also in the name index.
+    /// Records the names of a gap from the log.
     async fn record_gap(&mut self, view: &ReadView, mut gap: Range) -> Result<(), ReadError> {
         let store = view.handle.history_store();
         while gap.after < gap.through {
@@ -168,9 +177,7 @@ impl Listing {
                     NameKind::Type => logged.entry.event_type().into_iter().for_each(record),
                 }
             }
-            let entries = Vec::from_iter(page.entries.into_iter().map(|(_, logged)| logged));
-            store.metrics().history_listing_scanned_entries.inc_by(entries.len() as u64);
-            store.record_names(Range { through: page.through, ..gap }, &entries);
+            store.metrics().history_listing_scanned_entries.inc_by(page.entries.len() as u64);
             gap.after = page.through;
             tokio::task::yield_now().await;
         }
@@ -186,9 +193,9 @@ impl Listing {
             through: through.min(position.last_tagged),
         };
         while unread.after < unread.through {
-            let store = view.handle.history_store().clone();
+            let index = view.handle.tag_index().clone();
             let gap;
-            (gap, self) = run_blocking(move || (self.record_indexed(store.name_index(), unread), self)).await;
+            (gap, self) = run_blocking(move || (self.record_indexed(index.state(), unread), self)).await;
             let Some(gap) = gap else { break };
             self.record_gap(&view, gap).await?;
             unread.after = gap.through;
