@@ -3,7 +3,8 @@
 //! The library's own codec says INTERNAL with no details, as if the fault were this side's.
 
 use crate::v1::{
-    AppendStreamRequest, Entry, Failure, ReadBatchResponse, ReadResponse, Reason, Resource, SubscribeResponse,
+    AppendStreamRequest, Entry, Failure, ReadResponse, ReadStreamResponse, Reason, Resource,
+    SubscribeResponse,
 };
 use bytes::{Buf, BufMut, Bytes};
 use prost::encoding::{WireType, encode_key, encode_varint};
@@ -56,7 +57,7 @@ impl<E: Message + 'static> Encoder for Writer<E> {
     type Error = Status;
 
     fn encode(&mut self, mut message: E, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        if let Some(batch) = (&mut message as &mut dyn Any).downcast_mut::<ReadBatchResponse>() {
+        if let Some(batch) = (&mut message as &mut dyn Any).downcast_mut::<ReadStreamResponse>() {
             encode_batch(std::mem::take(&mut batch.pages), buffer);
         }
         let pages = take_encoded_pages(&mut message);
@@ -94,18 +95,20 @@ fn take_encoded_pages(message: &mut dyn Any) -> Vec<Entry> {
         .unwrap_or_default()
 }
 
-/// Writes `ReadBatchResponse.pages`, of which some may have placeholders.
+/// Writes `ReadStreamResponse.pages`, of which some may have placeholders.
 fn encode_batch(responses: Vec<ReadResponse>, buffer: &mut EncodeBuf<'_>) {
     const PAGES: u32 = 1;
     /// The most bytes of a page's field number and length.
     const FRAMING: usize = 6;
+    /// The most bytes of the `request_id` that follows. A second reservation would double the buffer.
+    const ID_BYTES: usize = 11;
     let mut parts = Vec::with_capacity(responses.len());
     for mut response in responses {
         let encoded = take_placeholders(&mut response.entries);
         let length = encoded.iter().map(|page| page.payload.len()).sum::<usize>() + response.encoded_len();
         parts.push((length, encoded, response));
     }
-    buffer.reserve(parts.iter().map(|(length, ..)| FRAMING + length).sum());
+    buffer.reserve(ID_BYTES + parts.iter().map(|(length, ..)| FRAMING + length).sum::<usize>());
     for (length, encoded, response) in parts {
         encode_key(PAGES, WireType::LengthDelimited, buffer);
         encode_varint(length as u64, buffer);

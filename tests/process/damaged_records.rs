@@ -1,6 +1,7 @@
 //! A damaged slot record that no peer can repair affects only the requests that need it (docs: design/storage.md, "The tag index").
 
 use crate::common::{Cluster, TIMEOUT, command, until};
+use crate::read_stream::read_batch;
 use crate::scrub::{flip_bits, segments};
 use futures::FutureExt;
 use synod_client::wire::channel;
@@ -80,9 +81,8 @@ async fn only_the_readers_of_a_damaged_record_wait_and_the_status_names_it() {
             .unwrap();
         log.append(typed("job", "new")).await.unwrap();
         while jobs.message().await.unwrap().unwrap().entries.is_empty() {}
-        let reads = [1, last + 1].map(|from| ReadRequest { from, limit: 1, ..ReadRequest::default() }).into();
-        let pages =
-            log.read_batch(ReadBatchRequest { reads, consistency: None }).await.unwrap().into_inner().pages;
+        let reads = [1, last + 1].map(|from| ReadRequest { from, limit: 1, ..ReadRequest::default() });
+        let pages = read_batch(&mut log, reads).await;
         assert_eq!([pages[0].entries.len(), pages[1].entries.len()], [0, 1]);
         let claimed = queues
             .claim(ClaimRequest {

@@ -34,6 +34,7 @@ mod peer_port;
 mod random_calls;
 mod read_errors;
 mod read_model;
+mod read_stream;
 mod recovery;
 mod remote;
 mod scrub;

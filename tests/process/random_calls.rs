@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use synod_proto::v1::log_client::LogClient;
-use synod_proto::v1::{AppendStreamResponse, Failure, Outcome, Reason, TailRequest};
+use synod_proto::v1::{AppendStreamResponse, Failure, Outcome, ReadStreamResponse, Reason, TailRequest};
 use tokio::net::UnixStream;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
@@ -364,6 +364,26 @@ fn streamed_failure_reasons(response: Bytes) -> Vec<&'static str> {
     failures.iter().map(|failure| failure.kind().word()).collect()
 }
 
+/// The reasons of the failures that the responses of a stream report.
+fn failures_in_responses(method: &Method, responses: Vec<Bytes>) -> Vec<&'static str> {
+    let responses = responses.into_iter();
+    match method.path.path() {
+        "/synod.v1.Log/AppendStream" => responses.flat_map(streamed_failure_reasons).collect(),
+        "/synod.v1.Log/ReadStream" => {
+            responses.filter_map(|batch| batch_failure_reason(method, batch)).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn batch_failure_reason(method: &Method, response: Bytes) -> Option<&'static str> {
+    let response = ReadStreamResponse::decode(response).unwrap();
+    assert_eq!(response.pages.is_empty(), response.failure.is_some(), "{response:?}");
+    let failure = response.failure?;
+    assert_eq!(error_defect(method, &failure.to_status()), None, "{failure:?}");
+    Some(failure.kind().word())
+}
+
 /// Replaces the queues that random requests name, and often delete.
 async fn create_queues(client: &synod_client::Client) {
     for name in ["a", "billing", "gr\u{fc}n", "\u{1f980}", "a/b"] {
@@ -411,11 +431,7 @@ async fn random_requests_fail_only_with_a_reason() {
             match outcome.unwrap_or_else(|_| panic!("{method:?} hangs: {:?}", printed())) {
                 Ok(status) => {
                     done.insert(method.path.path());
-                    if method.path.path().ends_with("/AppendStream") {
-                        status
-                            .into_iter()
-                            .for_each(|response| reasons.extend(streamed_failure_reasons(response)));
-                    }
+                    reasons.extend(failures_in_responses(method, status));
                     judged += 1;
                 }
                 Err(status) if is_local(&status) => local += 1,

@@ -1,13 +1,14 @@
 //! Reads that share a request, and subscribers that share encoded pages.
 
 use crate::common::{Cluster, TIMEOUT, long_timeout};
+use crate::read_stream::{ReadStream, batch_of};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use synod_client::wire::channel;
 use synod_client::{Client, Consistency, Entry, ReadOptions, Reason, Start, Until};
+use synod_proto::v1::ReadRequest;
 use synod_proto::v1::log_client::LogClient;
-use synod_proto::v1::{Failure, ReadBatchRequest, ReadRequest};
 
 async fn read(client: &Client, from: u64, limit: u64, consistency: Consistency) -> Vec<Entry> {
     let options = ReadOptions { limit: Some(limit), consistency, ..ReadOptions::default() };
@@ -29,7 +30,8 @@ async fn batched_read_at_a_follower_includes_the_append_before_it() {
         }
     };
     join_all((0..64).map(append_and_read)).await;
-    assert!(follower.metrics().contains(r#"method="Log.ReadBatch",reason="OK""#), "{}", follower.metrics());
+    let metrics = follower.metrics();
+    assert!(metrics.contains(r#"method="Log.ReadStream (one batch)",reason="OK""#), "{metrics}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -42,19 +44,15 @@ async fn batch_is_bounded_and_the_sdk_reads_the_rest_alone() {
         client.append_with(vec![vec![number as u8; 400_000].into()], long_timeout()).await.unwrap();
     }
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
+    let mut stream = ReadStream::open(&mut log, None).await;
     let batch = |starts: &[u64]| {
-        let reads = starts
-            .iter()
-            .map(|from| ReadRequest { from: *from, limit: 1, ..ReadRequest::default() })
-            .collect();
-        ReadBatchRequest { reads, consistency: None }
+        batch_of(starts.iter().map(|from| ReadRequest { from: *from, limit: 1, ..ReadRequest::default() }))
     };
-    let pages = log.read_batch(batch(&[u64::MAX, 30, 1, 29, 28])).await.unwrap().into_inner().pages;
+    let pages = stream.exchange(batch(&[u64::MAX, 30, 1, 29, 28])).await.pages;
     let served: Vec<_> = pages.iter().map(|page| (page.entries.len(), page.next)).collect();
     assert_eq!(served, [(0, u64::MAX), (1, 31), (1, 2), (1, 30), (0, 0)]);
     for starts in [&[][..], &[1; 257]] {
-        let status = log.read_batch(batch(starts)).await.unwrap_err();
-        assert_eq!(Failure::from_status(&status).unwrap().reason(), Reason::Invalid);
+        assert_eq!(stream.exchange(batch(starts)).await.failure.unwrap().reason(), Reason::Invalid);
     }
     let reads = (1..=ENTRIES + 1).map(|from| read(&client, from, 2, Consistency::Sequential));
     for (from, found) in (1..).zip(join_all(reads).await) {

@@ -79,14 +79,25 @@ pub(crate) async fn with_retries<Q: Clone, A, F>(
 where
     F: Future<Output = Result<Response<A>, Status>>,
 {
+    let attempt = move |attempt_timeout| {
+        let mut one = Request::new(request.clone());
+        one.set_timeout(attempt_timeout);
+        send(one)
+    };
+    retry(timeout, attempt).await
+}
+
+/// Calls `attempt` with the timeout of that attempt, until it succeeds or `timeout` expires.
+async fn retry<A, F>(timeout: Duration, mut attempt: impl FnMut(Duration) -> F) -> Result<A, RequestError>
+where
+    F: Future<Output = Result<Response<A>, Status>>,
+{
     let deadline = deadline_after(timeout);
     let mut backoff = Backoff::default();
     let (mut previous, mut attempt_timeout) = (None, ATTEMPT_TIMEOUT);
     loop {
-        let mut one = Request::new(request.clone());
         let left = deadline.saturating_duration_since(Instant::now());
-        one.set_timeout(left.min(attempt_timeout));
-        let error = match send(one).await {
+        let error = match attempt(left.min(attempt_timeout)).await {
             Ok(response) => return Ok(response.into_inner()),
             Err(status) => RequestError::from_status(&status),
         };
@@ -107,6 +118,7 @@ where
 
 /// A read that waits for its part of a batch. If this is dropped, the read is sent alone.
 pub(crate) struct BatchWaiter<A> {
+    /// The end of this attempt.
     deadline: Instant,
     response: oneshot::Sender<Result<A, Status>>,
 }
@@ -124,25 +136,22 @@ pub(crate) async fn join_batches<A>(
     mut join: impl FnMut(BatchWaiter<A>),
 ) -> Result<Option<A>, RequestError> {
     let deadline = deadline_after(timeout);
-    let attempt = |_| {
+    let attempt = |attempt_timeout| {
         let (response, part) = oneshot::channel();
-        join(BatchWaiter { deadline, response });
+        join(BatchWaiter { deadline: deadline_after(attempt_timeout), response });
         async move {
             let part = tokio::time::timeout_at(deadline, part).await;
             let part = part.map_err(|_| Status::deadline_exceeded("the batch took too long"))?;
             part.ok().transpose().map(Response::new)
         }
     };
-    with_retries(timeout, (), attempt).await
+    retry(timeout, attempt).await
 }
 
-/// Returns the request of a batch, with the latest deadline of its reads.
-pub(crate) fn batch_request<Q, A>(message: Q, waiters: &[BatchWaiter<A>]) -> Request<Q> {
+/// Returns the time until the latest deadline of a batch's reads.
+pub(crate) fn batch_timeout<A>(waiters: &[BatchWaiter<A>]) -> Duration {
     let now = Instant::now();
-    let deadline = waiters.iter().map(|waiter| waiter.deadline).fold(now, Instant::max);
-    let mut request = Request::new(message);
-    request.set_timeout((deadline - now).min(ATTEMPT_TIMEOUT));
-    request
+    waiters.iter().map(|waiter| waiter.deadline).fold(now, Instant::max) - now
 }
 
 /// Gives each read of a batch its part. Callers that have given up no longer listen.

@@ -3,6 +3,7 @@
 use super::local::{Raw, grpc_frame, length_prefix, well_behaved_client};
 use super::{assert_stops_promptly, long_timeout, with_log_file};
 use crate::common::{Member, until};
+use crate::read_stream::batch_of;
 use bytes::Bytes;
 use std::path::Path;
 use std::pin::Pin;
@@ -131,6 +132,40 @@ async fn responses_to_stalled_clients_stay_bounded() {
     fill(member).await;
     let mut held = Vec::new();
     well_behaved_client(member, send_unread_requests(member, &mut held)).await;
+    assert_stops_promptly(member, &output);
+}
+
+/// A read stream has several responses ready before the transport takes them.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn unread_batches_stay_bounded() {
+    const STREAMS: usize = 8;
+    const BATCHES: usize = 64;
+    /// With a megabyte each, this many do not fit into the member's memory.
+    const MIN_BATCHES: u64 = 100;
+    let (mut cluster, output) = with_log_file().await;
+    let member = &mut cluster.members[0];
+    fill(member).await;
+    let reads = (1..=4).map(|from| ReadRequest { from, limit: 1, ..ReadRequest::default() });
+    let batches = Bytes::from(grpc_frame(&batch_of(reads)).repeat(BATCHES));
+    let mut held: Vec<Box<dyn std::any::Any + Send>> = Vec::new();
+    let flood = async {
+        for _ in 0..CONNECTIONS {
+            let mut raw = non_reader(&member.socket).await;
+            for _ in 0..STREAMS {
+                let Some((response, mut body)) = raw.call("ReadStream", false).await else { break };
+                drop(body.send_data(batches.clone(), false));
+                held.push(Box::new((response, body)));
+            }
+            held.push(Box::new(raw));
+        }
+        until("many batches are done", || async {
+            let done = response_count(member, "Log.ReadStream (one batch)");
+            if done >= MIN_BATCHES { Ok(()) } else { Err(done) }
+        })
+        .await;
+    };
+    well_behaved_client(member, flood).await;
     assert_stops_promptly(member, &output);
 }
 

@@ -1,12 +1,13 @@
 //! Loads that share a request, across files, slots on the disk and entries in memory.
 
 use super::{administer, seal, start};
+use crate::read_stream::read_batch;
 use crate::streams::connect;
 use futures::future::join_all;
 use synod_client::wire::channel;
 use synod_client::{AppendOptions, Client, NewEntry};
+use synod_proto::v1::ReadRequest;
 use synod_proto::v1::log_client::LogClient;
-use synod_proto::v1::{ReadBatchRequest, ReadRequest};
 
 const STREAMS: usize = 40;
 
@@ -57,9 +58,8 @@ async fn batched_loads_return_whole_streams_from_every_tier() {
         mode: synod_proto::v1::ReadMode::Events.into(),
         ..Default::default()
     });
-    let request = ReadBatchRequest { reads: reads.collect(), consistency: None };
-    let response = LogClient::new(channel(&member.socket).unwrap()).read_batch(request).await.unwrap();
-    assert!(response.get_ref().pages.iter().all(|page| page.next == 0), "a page was cut short");
+    let mut log = LogClient::new(channel(&member.socket).unwrap());
+    assert!(read_batch(&mut log, reads).await.iter().all(|page| page.next == 0), "a page was cut short");
 
     let reads = [("s:1", 1, 0), ("s:1", 3, 2), ("none", 1, 0), ("s:1", u64::MAX, 0), ("\n", 1, 0)].map(
         |(stream, from, limit)| ReadRequest {
@@ -70,13 +70,7 @@ async fn batched_loads_return_whole_streams_from_every_tier() {
             ..Default::default()
         },
     );
-    let request = ReadBatchRequest { reads: reads.into(), consistency: None };
-    let pages = LogClient::new(channel(&member.socket).unwrap())
-        .read_batch(request)
-        .await
-        .unwrap()
-        .into_inner()
-        .pages;
+    let pages = read_batch(&mut log, reads).await;
     let served = Vec::from_iter(
         pages.iter().map(|page| (page.entries.len(), page.next > page.last_index, page.next > 0)),
     );

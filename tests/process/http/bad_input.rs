@@ -170,10 +170,11 @@ async fn bad_requests_have_reasons_and_change_nothing() {
     let all_headers = file(dir, "all_headers", most(300, 32).as_bytes());
     // Each element takes two bytes when it is encoded, and a hundred when it is decoded.
     let items = json!({"items": vec![json!({}); 50_000]});
-    let reads = file(dir, "reads", json!({"reads": [{"query": items}]}).to_string().as_bytes());
+    let guarded = json!({"entries": [{"text": ""}], "conditions": [{"fail_if": items}]});
+    let guarded = file(dir, "guarded", guarded.to_string().as_bytes());
     let chunked = ["-H", "transfer-encoding: chunked"];
     let sent: &[Case<'_>] = &[
-        ("/v1/read-batch", &["--data-binary", &reads], 413, "TOO_LARGE/REQUEST"),
+        ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &guarded], 413, "TOO_LARGE/REQUEST"),
         ("/v1/entries", &["--data-binary", &large], 413, "TOO_LARGE/ENTRY"),
         ("/v1/entries", &["--data-binary", &huge], 413, "TOO_LARGE/REQUEST"),
         ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &long], 413, "TOO_LARGE/REQUEST"),

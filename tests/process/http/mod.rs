@@ -400,7 +400,7 @@ async fn an_append_is_read_at_another_member() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn sessions_keys_and_batches_are_transcoded() {
+async fn sessions_and_keys_are_transcoded() {
     let cluster = Cluster::start_formed(1).await;
     let socket = &cluster.members[0].socket;
     let opened = curl_ok(socket, "/v1/sessions", &["-X", "POST"]).await;
@@ -414,7 +414,4 @@ async fn sessions_keys_and_batches_are_transcoded() {
 
     curl_ok(socket, "/v1/streams/b", &["-d", "two", "-H", "Idempotency-Key: k"]).await;
     assert_eq!(curl_ok(socket, "/v1/keys?text=k", &[]).await["appended"]["first_index"], 2);
-    let batch =
-        curl_ok(socket, "/v1/read-batch", &["-d", r#"{"reads": [{"stream": "b"}, {"stream": "a"}]}"#]).await;
-    assert_eq!([0, 1].map(|page| &batch["pages"][page]["entries"][0]["text"]), ["two", "one"]);
 }

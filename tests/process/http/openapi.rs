@@ -95,7 +95,6 @@ async fn responses_match_the_api_description() {
             ("PUT", "/v1/queues/billing") => {
                 arguments.extend(["-d", r#"{"config": {"query": {"items": [{"types": ["job"]}]}}}"#])
             }
-            (_, "/v1/read-batch") => arguments.extend(["-d", r#"{"reads": [{}]}"#]),
             _ if bodies["application/octet-stream"].is_object() => arguments.extend(["-d", "x"]),
             _ => {}
         }

@@ -10,6 +10,7 @@ mod loopback;
 mod permissions;
 mod proxy;
 mod queues;
+mod read_stream;
 mod subscriptions;
 mod tenants;
 mod tokens;

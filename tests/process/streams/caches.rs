@@ -2,6 +2,7 @@
 
 use super::groups::{append_group, at_version, connect, event, summary};
 use crate::common::Cluster;
+use crate::read_stream::read_batch;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::*;
 use tonic::transport::Channel;
@@ -10,11 +11,10 @@ use tonic::transport::Channel;
 async fn load(log: &mut LogClient<Channel>, tag: &str) -> ReadResponse {
     let request = ReadRequest { stream: Some(tag.into()), ..ReadRequest::default() };
     let alone = log.read(request.clone()).await.unwrap().into_inner();
-    let reads = vec![request.clone()];
-    let batch = log.read_batch(ReadBatchRequest { reads, consistency: None }).await.unwrap().into_inner();
+    let batch = read_batch(log, [request.clone()]).await;
     let uncached = log.read(ReadRequest { retained_only: true, ..request }).await.unwrap().into_inner();
-    assert_eq!((&alone.entries, &batch.pages[0].entries), (&uncached.entries, &uncached.entries));
-    assert_eq!(alone.cacheable, batch.pages[0].cacheable);
+    assert_eq!((&alone.entries, &batch[0].entries), (&uncached.entries, &uncached.entries));
+    assert_eq!(alone.cacheable, batch[0].cacheable);
     alone
 }
 

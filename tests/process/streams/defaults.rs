@@ -3,6 +3,7 @@
 use super::caches::tombstone;
 use super::groups::{at_version, connect, event};
 use crate::common::Cluster;
+use crate::read_stream::read_batch;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::subscribe_request::End;
 use synod_proto::v1::*;
@@ -127,9 +128,10 @@ async fn no_name_selects_other_streams() {
         let as_query = ReadRequest { query: Some(Query::of_stream(name)), ..ReadRequest::default() };
         for read in [load(name), as_query] {
             assert_eq!(failure(log.read(read.clone()).await).reason(), Reason::Invalid);
-            let batch =
-                log.read_batch(ReadBatchRequest { reads: vec![read], consistency: None }).await.unwrap();
-            assert_eq!(batch.get_ref().pages, [ReadResponse { more: true, ..ReadResponse::default() }]);
+            assert_eq!(
+                read_batch(&mut log, [read]).await,
+                [ReadResponse { more: true, ..ReadResponse::default() }]
+            );
         }
     }
 }

@@ -352,7 +352,7 @@ impl Pager {
         let send = |request| async { log(self.channel.clone()).read(request).await };
         let Pager { retained_only, mode, .. } = *self;
         let request = ReadRequest { query: self.filter.clone(), retained_only, mode: mode.into(), ..read };
-        let (began, _in_progress) = (Instant::now(), self.batcher.begin());
+        let began = Instant::now();
         let page = match self.batcher.read(&request, self.timeout).await? {
             Some(page) => page,
             None => with_retries(self.timeout.saturating_sub(began.elapsed()), request, send).await?,

@@ -4,7 +4,7 @@
 
 use crate::error::RequestError;
 use crate::read::MAX_MESSAGE_BYTES;
-use crate::retry::{BatchWaiter, batch_request, finish_batch, join_batches};
+use crate::retry::{BatchWaiter, batch_timeout, finish_batch, join_batches};
 use crate::transport::Transport;
 use futures::future::join_all;
 use std::collections::BTreeMap;
@@ -65,7 +65,8 @@ async fn send_batches(channel: Transport, mut queue: mpsc::UnboundedReceiver<Wai
 
 async fn send_batch(channel: &Transport, table: String, gets: Vec<WaitingGet>) {
     let (keys, responses): (_, Vec<_>) = gets.into_iter().map(|get| (get.key, get.response)).unzip();
-    let request = batch_request(GetRowsRequest { table, keys, consistency: None }, &responses);
+    let mut request = tonic::Request::new(GetRowsRequest { table, keys, consistency: None });
+    request.set_timeout(batch_timeout(&responses));
     let parts = service(channel).get_rows(request).await.map(|found| {
         let GetRowsResponse { rows, through } = found.into_inner();
         rows.into_iter().map(|row| GetRowsResponse { rows: vec![row], through }).collect()

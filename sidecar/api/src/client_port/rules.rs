@@ -28,8 +28,8 @@ impl Rule {
     /// The class in which a request is charged; `None` if the service charges it.
     pub(super) fn rate_class(&self) -> Option<RateClass> {
         match self.rpc.trim_start_matches("/synod.v1.") {
-            // A stream has many appends, and only its message tells a heartbeat from a settlement.
-            "Log/Append" | "Log/AppendStream" | "Queues/Settle" => None,
+            // A stream has many appends or batches, and only its message tells a heartbeat from a settlement.
+            "Log/Append" | "Log/AppendStream" | "Log/ReadStream" | "Queues/Settle" => None,
             "Locks/RenewLock" => Some(RateClass::LockRenewal),
             "Locks/AcquireLock" | "Locks/ReleaseLock" => Some(RateClass::Settlement),
             "Consumers/RegisterConsumer" | "Consumers/AdvanceConsumer" | "Consumers/SeekConsumer" => {
@@ -52,7 +52,7 @@ const RULES: &[Rule] = &[
     rule("/synod.v1.Log/OpenSession", Some(Append), Delivery::Unary),
     rule("/synod.v1.Log/CloseSession", Some(Append), Delivery::Unary),
     rule("/synod.v1.Log/Read", Some(Read), Delivery::Unary),
-    rule("/synod.v1.Log/ReadBatch", Some(Read), Delivery::Unary),
+    rule("/synod.v1.Log/ReadStream", Some(Read), Delivery::Transfer),
     rule("/synod.v1.Log/Subscribe", Some(Read), Delivery::Watch),
     rule("/synod.v1.Log/Tail", Some(Read), Delivery::Unary),
     rule("/synod.v1.Log/ListStreams", Some(Read), Delivery::Unary),

@@ -1,13 +1,25 @@
 //! gRPC's `grpc-timeout` header.
 
 use std::time::Duration;
+use synod_member::failure;
+use synod_proto::v1::{Failure, Reason};
 use tokio::time::Instant;
 use tonic::codegen::http::HeaderMap;
 
 /// The hard deadline for a response, after which the transport ends the request without error details; `None` if
 /// the request has no deadline.
 pub(super) fn hard_deadline(headers: &HeaderMap) -> Option<Instant> {
-    requested_timeout(headers).map(|span| Instant::now() + span - (span / 40).min(Duration::from_millis(25)))
+    requested_timeout(headers).map(just_before)
+}
+
+/// The last moment for a response to a client that has just sent this timeout.
+pub(super) fn just_before(timeout: Duration) -> Instant {
+    Instant::now() + timeout - (timeout / 40).min(Duration::from_millis(25))
+}
+
+/// The failure of a request other than an append at its hard deadline.
+pub(super) fn passed() -> Failure {
+    failure::rejected(Reason::Deadline, "the deadline passed before this member could respond")
 }
 
 pub(super) fn requested_timeout(headers: &HeaderMap) -> Option<Duration> {

@@ -117,7 +117,7 @@ impl<F: Future<Output = ResponseResult>> ResponseFuture<F> {
             let message = "the deadline passed, and whether it was appended is not known";
             failure::rejected(Reason::OutcomeUnknown, message)
         } else {
-            failure::rejected(Reason::Deadline, "the deadline passed before this member could respond")
+            deadline::passed()
         };
         Poll::Ready(Ok(of_append(failure).to_status().into_http()))
     }

@@ -5,6 +5,7 @@ mod checkpoint_upload;
 mod deadline;
 pub(crate) mod direct;
 mod middleware;
+mod read_stream;
 pub(crate) mod standard_services;
 mod unbuffered;
 
@@ -149,10 +150,10 @@ adapt! {
         list_types(ListTypesRequest) -> ListTypesResponse = list_types;
         list_streams(ListStreamsRequest) -> ListStreamsResponse = list_streams;
         read(ReadRequest) -> ReadResponse = read_encoded, page_response;
-        read_batch(ReadBatchRequest) -> ReadBatchResponse = read_batch, page_response;
         subscribe(SubscribeRequest) -> RpcStream<SubscribeResponse> = subscribe_encoded, streaming_response;
     }
     type AppendStreamStream = append_stream::Responses;
+    type ReadStreamStream = RpcStream<ReadStreamResponse>;
     type SubscribeStream = RpcStream<SubscribeResponse>;
 
     async fn append_stream(&self, request: Request<Streaming<AppendStreamRequest>>) -> RpcResult<append_stream::Responses> {
@@ -162,6 +163,10 @@ adapt! {
         }
         let (context, requests) = split_request(request);
         Ok(Response::new(append_stream::serve(self.clone(), context, requests)))
+    }
+
+    async fn read_stream(&self, request: Request<Streaming<ReadStreamRequest>>) -> RpcResult<Self::ReadStreamStream> {
+        Ok(unbuffered::encoded_response(read_stream::serve(self, request)?))
     }
 }
 

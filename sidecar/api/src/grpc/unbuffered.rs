@@ -5,13 +5,17 @@
 //! message would wait with its page permit for a client that may never read.
 
 use crate::service::ResponseStream;
-use futures::{StreamExt, stream};
+use bytes::Bytes;
+use futures::{FutureExt, StreamExt, stream};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use parking_lot::Mutex;
 use prost::Message;
+use std::pin::pin;
 use std::sync::Arc;
+use synod_member::failure;
 use synod_proto::codec::Codec;
+use synod_proto::v1::Reason;
 use tonic::body::Body;
 use tonic::codec::{Codec as _, EncodeBody};
 use tonic::codegen::http;
@@ -28,16 +32,25 @@ struct Replacement(Arc<Mutex<Body>>);
 pub(super) fn streaming_response<T: Message + 'static>(
     messages: ResponseStream<T>,
 ) -> Response<RpcStream<T>> {
+    encoded_response(Box::pin(messages.map(|message| encode(message?))))
+}
+
+/// A message with gRPC's prefix, in a buffer of its own.
+pub(super) fn encode<T: Message + 'static>(message: T) -> failure::Result<Bytes> {
+    // A client's body is the same as a server's, without the trailers.
+    let encoder = Codec::<T, ()>::default().encoder();
+    let mut body = pin!(EncodeBody::new_client(encoder, stream::iter([Ok(message)]), None, None));
+    // The message is at hand, so its frame is ready.
+    let frame = body.frame().now_or_never().flatten().and_then(|frame| frame.ok()?.into_data().ok());
+    frame.ok_or_else(|| failure::rejected(Reason::Internal, "a response cannot be encoded").into())
+}
+
+/// As [`streaming_response`], for messages that have passed [`encode`].
+pub(super) fn encoded_response<T>(messages: ResponseStream<Bytes>) -> Response<RpcStream<T>> {
     let frames = stream::unfold(Some(messages), |messages| async {
         let mut messages = messages?;
         let status = match messages.next().await {
-            Some(Ok(message)) => {
-                // A client's body is the same as a server's, without the trailers.
-                let encoder = Codec::<T, ()>::default().encoder();
-                let mut body =
-                    Box::pin(EncodeBody::new_client(encoder, stream::iter([Ok(message)]), None, None));
-                return Some((body.frame().await?, Some(messages)));
-            }
+            Some(Ok(message)) => return Some((Ok(Frame::data(message)), Some(messages))),
             Some(Err(failure)) => Status::from(failure),
             None => Status::ok(""),
         };

@@ -16,7 +16,6 @@ const TABLE: &[(&str, &str, Handler)] = &[
     ("POST /v1/entries", "Log/Append", Append),
     ("GET /v1/entries", "Log/Read", Unary),
     ("GET /v1/entries/stream", "Log/Subscribe", Subscribe),
-    ("POST /v1/read-batch", "Log/ReadBatch", Unary),
     ("GET /v1/tail", "Log/Tail", Unary),
     ("GET /v1/types", "Log/ListTypes", Unary),
     ("GET /v1/streams", "Log/ListStreams", Unary),
@@ -184,8 +183,8 @@ mod tests {
     #[test]
     fn every_rpc_has_a_route() {
         for service in json::descriptors().services().filter(|service| service.package_name() == "synod.v1") {
-            // Over HTTP, concurrent appends are separate requests.
-            for rpc in service.methods().filter(|rpc| rpc.name() != "AppendStream") {
+            // Over HTTP, concurrent appends and reads are separate requests.
+            for rpc in service.methods().filter(|rpc| !matches!(rpc.name(), "AppendStream" | "ReadStream")) {
                 assert!(all().iter().any(|route| route.rpc == rpc), "add a route for {}", rpc.full_name());
             }
         }

@@ -68,20 +68,28 @@ pub(crate) struct RequestContext {
     pub(crate) remote: Option<Remote>,
 }
 
+/// The deadline is slightly before the client's own, because an error with a reason is more useful than a bare
+/// "deadline exceeded". On a busy machine either side may be some tens of milliseconds late.
+fn deadline_after(timeout: Option<Duration>) -> Instant {
+    let with_margin = |timeout: Duration| timeout - (timeout / 10).min(Duration::from_millis(100));
+    Instant::now() + timeout.map_or(DEFAULT_TIMEOUT, with_margin)
+}
+
 impl RequestContext {
     /// The context of a request with these extensions and the client's `timeout`.
-    ///
-    /// The deadline is slightly before the client's own, because an error with a reason is more useful than a bare
-    /// "deadline exceeded". On a busy machine either side may be some tens of milliseconds late.
     pub(crate) fn new(extensions: &Extensions, timeout: Option<Duration>) -> RequestContext {
-        let with_margin = |timeout: Duration| timeout - (timeout / 10).min(Duration::from_millis(100));
         RequestContext {
-            deadline: Instant::now() + timeout.map_or(DEFAULT_TIMEOUT, with_margin),
+            deadline: deadline_after(timeout),
             trace: extensions.get().cloned(),
             uid: extensions.get().and_then(Caller::uid),
             on_behalf_of: None,
             remote: extensions.get().cloned(),
         }
+    }
+
+    /// Sets the deadline for a message of a stream, which has its own `timeout`.
+    pub(crate) fn restart_timeout(&mut self, timeout: Option<Duration>) {
+        self.deadline = deadline_after(timeout);
     }
 
     /// The name of a remote client's grant.

@@ -23,6 +23,7 @@ const CONDITION: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[(1, &QUERY)
 const ENTRY: Shape = Shape { max_fields: ENTRY_FIELDS, nested: &[] };
 /// A read or subscription.
 const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(7, &QUERY), (10, &QUERY)] };
+/// A message of the read stream.
 const READ_BATCH: Shape = Shape { max_fields: 1_024, nested: &[(3, &READ)] };
 /// The creation of a queue, whose configuration begins with a query.
 const CREATE_QUEUE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &CONDITION)] };
@@ -45,7 +46,7 @@ pub(super) fn request_shape(path: &str) -> &'static Shape {
         Some("AppendStream") => &STREAMED_APPEND,
         Some("Append") => &APPEND,
         Some("Read" | "Subscribe") => &READ,
-        Some("ReadBatch") => &READ_BATCH,
+        Some("ReadStream") => &READ_BATCH,
         Some("CreateQueue" | "UpdateQueue") => &CREATE_QUEUE,
         Some("PutSchedule") => &PUT_SCHEDULE,
         _ => &ANY,

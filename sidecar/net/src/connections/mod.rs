@@ -25,6 +25,7 @@ pub use request_body::{
     Budgets, MAX_HTTP_BODY_BYTES, MAX_INCOMING_BYTES, MAX_OPEN_REQUESTS, MAX_OUTGOING_BYTES,
     PagePermitExtension, ResponseMemory, SocketMetrics, SocketRejection, ToStatus,
 };
+pub use response_body::{QueuedResponse, ResponseBudget};
 pub use serve::{GateFactory, HttpApi, ServeOptions, serve};
 pub use serve::{discard_body, is_grpc};
 pub use stream::{Accept, Caller, Connection, Incoming};

@@ -225,7 +225,8 @@ impl<B> RequestBody<B> {
         let token = Arc::<CancelToken>::default();
         // The messages of a stream arrive whenever the client has something to send, so the wait for
         // one is not bounded.
-        let is_stream = path.ends_with("/AppendStream") || path.ends_with("/SaveCheckpoint");
+        let is_stream =
+            ["/AppendStream", "/ReadStream", "/SaveCheckpoint"].iter().any(|rpc| path.ends_with(rpc));
         let first = match is_stream {
             true => None,
             false => Some(

@@ -2,7 +2,7 @@
 //! (docs: reference/reliability.md, "Bounds").
 
 use super::admission::{OpenRequest, WorkGuard};
-use super::fair_share::{Account, BudgetExhausted, CancelToken, SharePermit};
+use super::fair_share::{Account, BudgetExhausted, CancelToken, FairBudget, SharePermit};
 use super::metrics::RequestObservation;
 use super::request_body::{Budgets, ResponseMemory, SocketRejection};
 use super::stall_detector::{PIECE_BYTES, StallDetector};
@@ -16,6 +16,30 @@ use tonic::codegen::http::HeaderMap;
 
 /// Responses up to this size, in bytes, are not counted.
 const UNCOUNTED_BYTES: usize = 256;
+
+/// Counts the responses that a stream has ready before the transport takes them. A service finds it in the extensions of a read
+/// stream. The stream is reset if its client leaves them unread for too long, or if other connections need the memory.
+#[derive(Clone, Debug)]
+pub struct ResponseBudget {
+    pub(super) outgoing: Arc<FairBudget>,
+    pub(super) account: Account,
+    pub(super) token: Arc<CancelToken>,
+}
+
+/// The share of a response that waits for the transport, released on drop.
+#[derive(Debug)]
+pub struct QueuedResponse {
+    _share: SharePermit,
+    _memory: ResponseMemory,
+}
+
+impl ResponseBudget {
+    /// Returns `None` if the budget is used up, and this connection holds the most of it.
+    pub fn try_acquire(&self, memory: ResponseMemory) -> Option<QueuedResponse> {
+        let share = self.outgoing.acquire(self.account, memory.bytes, &self.token).ok()?;
+        Some(QueuedResponse { _share: share, _memory: memory })
+    }
+}
 
 /// The permits that a piece of a response holds until it is written to the socket or dropped by the transport.
 #[derive(Clone, Debug, Default)]

@@ -4,7 +4,7 @@ use super::admission::{Activity, OpenRequest};
 use super::fair_share::{Account, CancelReason, CancelToken};
 use super::metrics::{RequestObservation, RequestObserver};
 use super::request_body::{Budgets, PagePermitExtension, RequestBody, ResponseMemory, SocketRejection};
-use super::response_body::ResponseBody;
+use super::response_body::{ResponseBody, ResponseBudget};
 use super::stall_detector::{PIECE_BYTES, StallDetector};
 use super::{Accept, Caller, Connection, Gate, Incoming, Source};
 use crate::audit::Event;
@@ -239,6 +239,10 @@ impl ConnectionService {
             return self.reject(to_status(SocketRejection::Requests), exchange);
         };
         parts.extensions.insert(self.caller.clone());
+        if parts.uri.path().ends_with("/ReadStream") {
+            let (outgoing, token) = (self.budgets.outgoing.clone(), exchange.token.clone());
+            parts.extensions.insert(ResponseBudget { outgoing, account: self.account, token });
+        }
         let counted = match &exchange.http_api {
             Some(http_api) if (http_api.is_streaming)(&parts) => {
                 Ok(RequestBody::streaming(body, &self.budgets, self.account))

@@ -1,6 +1,7 @@
 //! Grants that are limited to categories, and the permissions `delete` and `raw`.
 
 use super::*;
+use crate::read_stream::batch_of;
 use crate::remote::stream_failure;
 use serde_json::json;
 use subscribe_request::Start;
@@ -74,8 +75,8 @@ async fn other_categories_are_neither_shown_nor_changed() {
     );
     let reads =
         [None, Some("salary:1".to_owned())].map(|stream| ReadRequest { stream, ..Default::default() });
-    let batch = ReadBatchRequest { reads: reads.into(), consistency: None };
-    let mut pages = shop.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages;
+    let batch = batch_of(reads);
+    let mut pages = shop.call::<ReadStreamResponse>("Log/ReadStream", batch).await.unwrap().pages;
     assert_eq!(pages.pop(), Some(ReadResponse { more: true, ..Default::default() }));
     pages.into_iter().for_each(|page| assert_only_orders(page.entries));
     let list = |category: &str| ListStreamsRequest {
@@ -127,9 +128,9 @@ async fn cached_streams_show_no_other_category() {
     let (secured, [shop, other]) = start(limited(&["order"])).await;
     let reads = ["order:1", "order:2", "salary:1"]
         .map(|stream| ReadRequest { stream: Some(stream.into()), ..Default::default() });
-    let batch = ReadBatchRequest { reads: reads.into(), consistency: None };
-    other.call::<ReadBatchResponse>("Log/ReadBatch", batch.clone()).await.unwrap();
-    let mut pages = shop.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages;
+    let batch = batch_of(reads);
+    other.call::<ReadStreamResponse>("Log/ReadStream", batch.clone()).await.unwrap();
+    let mut pages = shop.call::<ReadStreamResponse>("Log/ReadStream", batch).await.unwrap().pages;
     assert_eq!(pages.pop(), Some(ReadResponse { more: true, ..Default::default() }));
     assert_only_orders(pages.into_iter().flat_map(|page| page.entries));
     assert_eq!(secured.cluster.members[0].metric("synod_stream_cache_hits_total"), 1);

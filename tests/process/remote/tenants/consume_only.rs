@@ -1,6 +1,7 @@
 //! What a grant without `append` writes to the log reaches no other tenant.
 
 use super::*;
+use crate::read_stream::batch_of;
 use subscribe_request::Start;
 use synod_client::machine::{ApplyError, Machine, Replica};
 
@@ -51,9 +52,8 @@ async fn system_entries_cannot_be_forged_and_reach_only_readers_that_ask() {
         let mut messages = secured.log().subscribe(app.request(subscribe)).await.unwrap().into_inner();
         assert_eq!(indexes(&messages.message().await.unwrap().unwrap().entries), expected);
     }
-    let batch =
-        ReadBatchRequest { reads: vec![ReadRequest { from: 1, ..Default::default() }], consistency: None };
-    let pages = app.call::<ReadBatchResponse>("Log/ReadBatch", batch).await.unwrap().pages;
+    let batch = batch_of([ReadRequest { from: 1, ..Default::default() }]);
+    let pages = app.call::<ReadStreamResponse>("Log/ReadStream", batch).await.unwrap().pages;
     assert_eq!(indexes(&pages[0].entries), own);
     assert_eq!(app.call::<ListTypesResponse>("Log/ListTypes", ()).await.unwrap().types, ["job"]);
 

@@ -95,7 +95,12 @@ impl Attack {
         let mut responses =
             grpc.streaming(request, path.parse().unwrap(), Raw).await.map_err(to_failure)?.into_inner();
         let method = &self.api.rpcs[path];
-        while responses.message().await.map_err(to_failure)?.is_some() {
+        while let Some(response) = responses.message().await.map_err(to_failure)? {
+            if path.ends_with("/ReadStream")
+                && let Some(failure) = ReadStreamResponse::decode(response).unwrap().failure
+            {
+                return Err(failure.into());
+            }
             if method.server_streaming() && !method.client_streaming() {
                 return Ok(Some(responses));
             }

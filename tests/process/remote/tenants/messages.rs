@@ -149,7 +149,7 @@ impl Builder<'_> {
                 (field.name() == "stream") == (self.variant % 2 == 1)
             }
             ("consistency" | "max_bytes", _) if message.name() == "ReadRequest" => {
-                !self.path.ends_with("Batch")
+                !self.path.ends_with("/ReadStream")
             }
             ("position", _) => self.variant == 4,
             ("required_queues", _) => self.variant == 1,

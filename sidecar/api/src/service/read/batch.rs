@@ -1,5 +1,5 @@
-//! The pages of `ReadBatch`. A range that fails or costs too much is not served: the client reads it alone, which reports the
-//! error, or waits for a repair or for object storage.
+//! The pages of a batch of `ReadStream`. A range that fails or costs too much is not served: the client reads it alone, which
+//! reports the error, or waits for a repair or for object storage.
 
 use super::loads::{self, CacheReader, Lookup};
 use super::pages::{self, ITEM_OVERHEAD, MAX_PAGE, PAGE, PagePermit, clamp, memory_size};
@@ -121,7 +121,8 @@ impl Batch {
         }
         drop(permit);
         // History is ahead of the entries only while a snapshot is installed, and the cache has no hits then.
-        let state_index = batch.view.history.min_state_index();
+        let history = &batch.view.history;
+        let state_index = history.min_state_index().max(history.removals.last_redaction_marker);
         if state_index > batch.last {
             handle.applied(state_index, deadline).await?;
             batch.last = state_index;

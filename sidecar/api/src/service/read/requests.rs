@@ -18,10 +18,11 @@ use synod_log::Index;
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::ReadView;
+use synod_net::access::{Permission, RateClass};
 use synod_net::connections::ResponseMemory;
 use synod_net::spans;
 use synod_proto::v1::{
-    Failure, ReadBatchRequest, ReadBatchResponse, ReadMode, ReadRequest, Reason, SubscribeRequest,
+    Failure, ReadMode, ReadRequest, ReadResponse, ReadStreamRequest, Reason, SubscribeRequest,
     SubscribeResponse, TailRequest, TailResponse,
 };
 
@@ -29,12 +30,20 @@ use synod_proto::v1::{
 const MAX_READS: usize = 256;
 
 impl Service {
+    /// Serves one message of a read stream. It takes its own read point, so it sees every append that completed before it arrived.
     pub(crate) async fn read_batch(
         &self,
         context: &RequestContext,
-        ReadBatchRequest { reads, consistency }: ReadBatchRequest,
-    ) -> Result<Page<ReadBatchResponse>> {
+        ReadStreamRequest { reads, consistency, .. }: ReadStreamRequest,
+    ) -> Result<Page<Vec<ReadResponse>>> {
+        // Taken first, so that it also bounds the batches that wait for their quota.
         let read_permit = self.read_permit(context)?;
+        if let Some(remote) = &context.remote {
+            // The client port has seen only the stream, so each batch is authorized and charged as a request.
+            remote.principal.require("read", Some(Permission::Read))?;
+            context.charge_request(RateClass::General).await?;
+            remote.principal.count_request();
+        }
         if !(1..=MAX_READS).contains(&reads.len()) {
             return Err(failure::invalid(format!("a batch has 1 to {MAX_READS} reads, not {}", reads.len())));
         }
@@ -48,7 +57,7 @@ impl Service {
         )
         .await?;
         let memory = ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) };
-        Ok(Page { response: ReadBatchResponse { pages }, memory, permit })
+        Ok(Page { response: pages, memory, permit })
     }
 
     /// Returns a page that only the gRPC codec can send.
