@@ -82,7 +82,7 @@ type Client struct {
 
 	// requests is the connection of all but appends and checkpoints.
 	requests grpc.ClientConnInterface
-	batcher  batcher
+	batcher  *batcher
 	appender *appender
 	// turns and streamCache serve Decide.
 	turns       turns
@@ -188,7 +188,7 @@ func NewClient(options ...Option) (*Client, error) {
 	}
 	appends, requests, checkpoints := client.connections[0], client.connections[1], client.connections[2]
 	client.ctx, client.cancel = context.WithCancelCause(context.Background())
-	client.requests, client.batcher.client = requests, client
+	client.requests, client.batcher = requests, newBatcher(client)
 	client.log = synodpb.NewLogClient(requests)
 	client.cluster = synodpb.NewClusterClient(requests)
 	client.consumers = synodpb.NewConsumersClient(requests)

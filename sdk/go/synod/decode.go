@@ -55,18 +55,24 @@ func (p *subscribePage) decode(wire []byte) error {
 	return decodeResponse(wire, &p.entries, &p.SubscribeResponse)
 }
 
-// pageBatch is a ReadBatchResponse.
-type pageBatch []*page
+// pageBatch is a ReadStreamResponse with pages instead of Pages.
+type pageBatch struct {
+	synodpb.ReadStreamResponse
+	pages []*page
+}
 
 func (b *pageBatch) decode(wire []byte) error {
 	fields := fieldScanner{wire: wire}
-	for fields.next() {
+	for start := 0; fields.next(); start = fields.end {
+		var err error
 		if fields.key == itemKey {
 			next := &page{}
-			if err := next.decode(fields.bytes()); err != nil {
-				return err
-			}
-			*b = append(*b, next)
+			b.pages, err = append(b.pages, next), next.decode(fields.bytes())
+		} else {
+			err = proto.UnmarshalOptions{Merge: true}.Unmarshal(wire[start:fields.end], &b.ReadStreamResponse)
+		}
+		if err != nil {
+			return err
 		}
 	}
 	return fields.err

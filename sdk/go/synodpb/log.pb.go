@@ -2015,31 +2015,35 @@ func (x *ReadRequest) GetRetainedOnly() bool {
 	return false
 }
 
-// A request for several pages.
-type ReadBatchRequest struct {
+// A batch of reads. They see one view of the log, which is chosen after the message has arrived.
+type ReadStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
+	// Chosen by the caller, to recognize the response.
+	RequestId uint64 `protobuf:"varint,1,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// The read consistency of all reads.
+	Consistency *Consistency `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// The reads: 1 to 256, without a `consistency` of their own.
 	Reads []*ReadRequest `protobuf:"bytes,3,rep,name=reads,proto3" json:"reads,omitempty"`
-	// The read consistency of all of them.
-	Consistency   *Consistency `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
+	// Timeout in milliseconds; 0 for the default, 30 seconds.
+	TimeoutMs     uint32 `protobuf:"varint,4,opt,name=timeout_ms,json=timeoutMs,proto3" json:"timeout_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ReadBatchRequest) Reset() {
-	*x = ReadBatchRequest{}
+func (x *ReadStreamRequest) Reset() {
+	*x = ReadStreamRequest{}
 	mi := &file_synod_v1_log_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ReadBatchRequest) String() string {
+func (x *ReadStreamRequest) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ReadBatchRequest) ProtoMessage() {}
+func (*ReadStreamRequest) ProtoMessage() {}
 
-func (x *ReadBatchRequest) ProtoReflect() protoreflect.Message {
+func (x *ReadStreamRequest) ProtoReflect() protoreflect.Message {
 	mi := &file_synod_v1_log_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2051,50 +2055,68 @@ func (x *ReadBatchRequest) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ReadBatchRequest.ProtoReflect.Descriptor instead.
-func (*ReadBatchRequest) Descriptor() ([]byte, []int) {
+// Deprecated: Use ReadStreamRequest.ProtoReflect.Descriptor instead.
+func (*ReadStreamRequest) Descriptor() ([]byte, []int) {
 	return file_synod_v1_log_proto_rawDescGZIP(), []int{26}
 }
 
-func (x *ReadBatchRequest) GetReads() []*ReadRequest {
+func (x *ReadStreamRequest) GetRequestId() uint64 {
 	if x != nil {
-		return x.Reads
+		return x.RequestId
 	}
-	return nil
+	return 0
 }
 
-func (x *ReadBatchRequest) GetConsistency() *Consistency {
+func (x *ReadStreamRequest) GetConsistency() *Consistency {
 	if x != nil {
 		return x.Consistency
 	}
 	return nil
 }
 
+func (x *ReadStreamRequest) GetReads() []*ReadRequest {
+	if x != nil {
+		return x.Reads
+	}
+	return nil
+}
+
+func (x *ReadStreamRequest) GetTimeoutMs() uint32 {
+	if x != nil {
+		return x.TimeoutMs
+	}
+	return 0
+}
+
 // The pages of a batch, about 1 MiB together.
-type ReadBatchResponse struct {
+type ReadStreamResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The first page of each read, in their order; continue with Read while it has `more`. A batch serves only forward reads of
 	// one stream or of the log, without a position, and within a budget. Any other read, and one that would fail, gets a page that
 	// has nothing but `more`: send it to Read unchanged.
-	Pages         []*ReadResponse `protobuf:"bytes,1,rep,name=pages,proto3" json:"pages,omitempty"`
+	Pages []*ReadResponse `protobuf:"bytes,1,rep,name=pages,proto3" json:"pages,omitempty"`
+	// The id of the request.
+	RequestId uint64 `protobuf:"varint,2,opt,name=request_id,json=requestId,proto3" json:"request_id,omitempty"`
+	// Set, instead of `pages`, if the batch as a whole has failed. The stream continues.
+	Failure       *Failure `protobuf:"bytes,3,opt,name=failure,proto3" json:"failure,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *ReadBatchResponse) Reset() {
-	*x = ReadBatchResponse{}
+func (x *ReadStreamResponse) Reset() {
+	*x = ReadStreamResponse{}
 	mi := &file_synod_v1_log_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *ReadBatchResponse) String() string {
+func (x *ReadStreamResponse) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*ReadBatchResponse) ProtoMessage() {}
+func (*ReadStreamResponse) ProtoMessage() {}
 
-func (x *ReadBatchResponse) ProtoReflect() protoreflect.Message {
+func (x *ReadStreamResponse) ProtoReflect() protoreflect.Message {
 	mi := &file_synod_v1_log_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -2106,14 +2128,28 @@ func (x *ReadBatchResponse) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use ReadBatchResponse.ProtoReflect.Descriptor instead.
-func (*ReadBatchResponse) Descriptor() ([]byte, []int) {
+// Deprecated: Use ReadStreamResponse.ProtoReflect.Descriptor instead.
+func (*ReadStreamResponse) Descriptor() ([]byte, []int) {
 	return file_synod_v1_log_proto_rawDescGZIP(), []int{27}
 }
 
-func (x *ReadBatchResponse) GetPages() []*ReadResponse {
+func (x *ReadStreamResponse) GetPages() []*ReadResponse {
 	if x != nil {
 		return x.Pages
+	}
+	return nil
+}
+
+func (x *ReadStreamResponse) GetRequestId() uint64 {
+	if x != nil {
+		return x.RequestId
+	}
+	return 0
+}
+
+func (x *ReadStreamResponse) GetFailure() *Failure {
+	if x != nil {
+		return x.Failure
 	}
 	return nil
 }
@@ -3385,12 +3421,19 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12#\n" +
 	"\rretained_only\x18\t \x01(\bR\fretainedOnlyB\t\n" +
 	"\a_streamJ\x04\b\b\x10\tJ\x04\b\n" +
-	"\x10\x0e\"~\n" +
-	"\x10ReadBatchRequest\x12+\n" +
-	"\x05reads\x18\x03 \x03(\v2\x15.synod.v1.ReadRequestR\x05reads\x127\n" +
-	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistencyJ\x04\b\x01\x10\x02\"A\n" +
-	"\x11ReadBatchResponse\x12,\n" +
-	"\x05pages\x18\x01 \x03(\v2\x16.synod.v1.ReadResponseR\x05pages\"\xfb\x01\n" +
+	"\x10\x0e\"\xb7\x01\n" +
+	"\x11ReadStreamRequest\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x01 \x01(\x04R\trequestId\x127\n" +
+	"\vconsistency\x18\x02 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12+\n" +
+	"\x05reads\x18\x03 \x03(\v2\x15.synod.v1.ReadRequestR\x05reads\x12\x1d\n" +
+	"\n" +
+	"timeout_ms\x18\x04 \x01(\rR\ttimeoutMs\"\x8e\x01\n" +
+	"\x12ReadStreamResponse\x12,\n" +
+	"\x05pages\x18\x01 \x03(\v2\x16.synod.v1.ReadResponseR\x05pages\x12\x1d\n" +
+	"\n" +
+	"request_id\x18\x02 \x01(\x04R\trequestId\x12+\n" +
+	"\afailure\x18\x03 \x01(\v2\x11.synod.v1.FailureR\afailure\"\xfb\x01\n" +
 	"\fReadResponse\x12)\n" +
 	"\aentries\x18\x01 \x03(\v2\x0f.synod.v1.EntryR\aentries\x12\x12\n" +
 	"\x04more\x18\t \x01(\bR\x04more\x12\x1a\n" +
@@ -3478,12 +3521,13 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\x0fREAD_MODE_STATE\x10\x01\x12\x14\n" +
 	"\x10READ_MODE_EVENTS\x10\x02\x12\x15\n" +
 	"\x11READ_MODE_CHANGES\x10\x03\x12\x11\n" +
-	"\rREAD_MODE_RAW\x10\x042\x84\x06\n" +
+	"\rREAD_MODE_RAW\x10\x042\x8b\x06\n" +
 	"\x03Log\x12;\n" +
 	"\x06Append\x12\x17.synod.v1.AppendRequest\x1a\x18.synod.v1.AppendResponse\x12Q\n" +
 	"\fAppendStream\x12\x1d.synod.v1.AppendStreamRequest\x1a\x1e.synod.v1.AppendStreamResponse(\x010\x01\x125\n" +
-	"\x04Read\x12\x15.synod.v1.ReadRequest\x1a\x16.synod.v1.ReadResponse\x12D\n" +
-	"\tReadBatch\x12\x1a.synod.v1.ReadBatchRequest\x1a\x1b.synod.v1.ReadBatchResponse\x12F\n" +
+	"\x04Read\x12\x15.synod.v1.ReadRequest\x1a\x16.synod.v1.ReadResponse\x12K\n" +
+	"\n" +
+	"ReadStream\x12\x1b.synod.v1.ReadStreamRequest\x1a\x1c.synod.v1.ReadStreamResponse(\x010\x01\x12F\n" +
 	"\tSubscribe\x12\x1a.synod.v1.SubscribeRequest\x1a\x1b.synod.v1.SubscribeResponse0\x01\x125\n" +
 	"\x04Tail\x12\x15.synod.v1.TailRequest\x1a\x16.synod.v1.TailResponse\x12J\n" +
 	"\vListStreams\x12\x1c.synod.v1.ListStreamsRequest\x1a\x1d.synod.v1.ListStreamsResponse\x12D\n" +
@@ -3536,8 +3580,8 @@ var file_synod_v1_log_proto_goTypes = []any{
 	(*AppendOutcome)(nil),         // 25: synod.v1.AppendOutcome
 	(*Entry)(nil),                 // 26: synod.v1.Entry
 	(*ReadRequest)(nil),           // 27: synod.v1.ReadRequest
-	(*ReadBatchRequest)(nil),      // 28: synod.v1.ReadBatchRequest
-	(*ReadBatchResponse)(nil),     // 29: synod.v1.ReadBatchResponse
+	(*ReadStreamRequest)(nil),     // 28: synod.v1.ReadStreamRequest
+	(*ReadStreamResponse)(nil),    // 29: synod.v1.ReadStreamResponse
 	(*ReadResponse)(nil),          // 30: synod.v1.ReadResponse
 	(*SubscribeRequest)(nil),      // 31: synod.v1.SubscribeRequest
 	(*FirstRetained)(nil),         // 32: synod.v1.FirstRetained
@@ -3593,52 +3637,53 @@ var file_synod_v1_log_proto_depIdxs = []int32{
 	8,  // 30: synod.v1.ReadRequest.query:type_name -> synod.v1.Query
 	1,  // 31: synod.v1.ReadRequest.mode:type_name -> synod.v1.ReadMode
 	2,  // 32: synod.v1.ReadRequest.consistency:type_name -> synod.v1.Consistency
-	27, // 33: synod.v1.ReadBatchRequest.reads:type_name -> synod.v1.ReadRequest
-	2,  // 34: synod.v1.ReadBatchRequest.consistency:type_name -> synod.v1.Consistency
-	30, // 35: synod.v1.ReadBatchResponse.pages:type_name -> synod.v1.ReadResponse
-	26, // 36: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
-	32, // 37: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
-	33, // 38: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
-	48, // 39: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
-	8,  // 40: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
-	1,  // 41: synod.v1.SubscribeRequest.mode:type_name -> synod.v1.ReadMode
-	34, // 42: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
-	26, // 43: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
-	26, // 44: synod.v1.SubscribeResponse.redacted:type_name -> synod.v1.Entry
-	36, // 45: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
-	37, // 46: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
-	2,  // 47: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
-	2,  // 48: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
-	48, // 49: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
-	41, // 50: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
-	2,  // 51: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
-	6,  // 52: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
-	23, // 53: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
-	27, // 54: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
-	28, // 55: synod.v1.Log.ReadBatch:input_type -> synod.v1.ReadBatchRequest
-	31, // 56: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
-	38, // 57: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
-	40, // 58: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
-	43, // 59: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
-	17, // 60: synod.v1.Log.LookupKey:input_type -> synod.v1.LookupKeyRequest
-	19, // 61: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
-	21, // 62: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
-	16, // 63: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
-	24, // 64: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
-	30, // 65: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
-	29, // 66: synod.v1.Log.ReadBatch:output_type -> synod.v1.ReadBatchResponse
-	35, // 67: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
-	39, // 68: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
-	42, // 69: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
-	44, // 70: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
-	18, // 71: synod.v1.Log.LookupKey:output_type -> synod.v1.LookupKeyResponse
-	20, // 72: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
-	22, // 73: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
-	63, // [63:74] is the sub-list for method output_type
-	52, // [52:63] is the sub-list for method input_type
-	52, // [52:52] is the sub-list for extension type_name
-	52, // [52:52] is the sub-list for extension extendee
-	0,  // [0:52] is the sub-list for field type_name
+	2,  // 33: synod.v1.ReadStreamRequest.consistency:type_name -> synod.v1.Consistency
+	27, // 34: synod.v1.ReadStreamRequest.reads:type_name -> synod.v1.ReadRequest
+	30, // 35: synod.v1.ReadStreamResponse.pages:type_name -> synod.v1.ReadResponse
+	49, // 36: synod.v1.ReadStreamResponse.failure:type_name -> synod.v1.Failure
+	26, // 37: synod.v1.ReadResponse.entries:type_name -> synod.v1.Entry
+	32, // 38: synod.v1.SubscribeRequest.first_retained:type_name -> synod.v1.FirstRetained
+	33, // 39: synod.v1.SubscribeRequest.now:type_name -> synod.v1.Now
+	48, // 40: synod.v1.SubscribeRequest.time:type_name -> google.protobuf.Timestamp
+	8,  // 41: synod.v1.SubscribeRequest.query:type_name -> synod.v1.Query
+	1,  // 42: synod.v1.SubscribeRequest.mode:type_name -> synod.v1.ReadMode
+	34, // 43: synod.v1.SubscribeRequest.tail:type_name -> synod.v1.AtTail
+	26, // 44: synod.v1.SubscribeResponse.entries:type_name -> synod.v1.Entry
+	26, // 45: synod.v1.SubscribeResponse.redacted:type_name -> synod.v1.Entry
+	36, // 46: synod.v1.SubscribeResponse.caught_up:type_name -> synod.v1.CaughtUp
+	37, // 47: synod.v1.SubscribeResponse.heartbeat:type_name -> synod.v1.Heartbeat
+	2,  // 48: synod.v1.TailRequest.consistency:type_name -> synod.v1.Consistency
+	2,  // 49: synod.v1.ListStreamsRequest.consistency:type_name -> synod.v1.Consistency
+	48, // 50: synod.v1.StreamInfo.time:type_name -> google.protobuf.Timestamp
+	41, // 51: synod.v1.ListStreamsResponse.streams:type_name -> synod.v1.StreamInfo
+	2,  // 52: synod.v1.ListTypesRequest.consistency:type_name -> synod.v1.Consistency
+	6,  // 53: synod.v1.Log.Append:input_type -> synod.v1.AppendRequest
+	23, // 54: synod.v1.Log.AppendStream:input_type -> synod.v1.AppendStreamRequest
+	27, // 55: synod.v1.Log.Read:input_type -> synod.v1.ReadRequest
+	28, // 56: synod.v1.Log.ReadStream:input_type -> synod.v1.ReadStreamRequest
+	31, // 57: synod.v1.Log.Subscribe:input_type -> synod.v1.SubscribeRequest
+	38, // 58: synod.v1.Log.Tail:input_type -> synod.v1.TailRequest
+	40, // 59: synod.v1.Log.ListStreams:input_type -> synod.v1.ListStreamsRequest
+	43, // 60: synod.v1.Log.ListTypes:input_type -> synod.v1.ListTypesRequest
+	17, // 61: synod.v1.Log.LookupKey:input_type -> synod.v1.LookupKeyRequest
+	19, // 62: synod.v1.Log.OpenSession:input_type -> synod.v1.OpenSessionRequest
+	21, // 63: synod.v1.Log.CloseSession:input_type -> synod.v1.CloseSessionRequest
+	16, // 64: synod.v1.Log.Append:output_type -> synod.v1.AppendResponse
+	24, // 65: synod.v1.Log.AppendStream:output_type -> synod.v1.AppendStreamResponse
+	30, // 66: synod.v1.Log.Read:output_type -> synod.v1.ReadResponse
+	29, // 67: synod.v1.Log.ReadStream:output_type -> synod.v1.ReadStreamResponse
+	35, // 68: synod.v1.Log.Subscribe:output_type -> synod.v1.SubscribeResponse
+	39, // 69: synod.v1.Log.Tail:output_type -> synod.v1.TailResponse
+	42, // 70: synod.v1.Log.ListStreams:output_type -> synod.v1.ListStreamsResponse
+	44, // 71: synod.v1.Log.ListTypes:output_type -> synod.v1.ListTypesResponse
+	18, // 72: synod.v1.Log.LookupKey:output_type -> synod.v1.LookupKeyResponse
+	20, // 73: synod.v1.Log.OpenSession:output_type -> synod.v1.OpenSessionResponse
+	22, // 74: synod.v1.Log.CloseSession:output_type -> synod.v1.CloseSessionResponse
+	64, // [64:75] is the sub-list for method output_type
+	53, // [53:64] is the sub-list for method input_type
+	53, // [53:53] is the sub-list for extension type_name
+	53, // [53:53] is the sub-list for extension extendee
+	0,  // [0:53] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_log_proto_init() }

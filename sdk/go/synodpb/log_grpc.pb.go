@@ -29,7 +29,7 @@ const (
 	Log_Append_FullMethodName       = "/synod.v1.Log/Append"
 	Log_AppendStream_FullMethodName = "/synod.v1.Log/AppendStream"
 	Log_Read_FullMethodName         = "/synod.v1.Log/Read"
-	Log_ReadBatch_FullMethodName    = "/synod.v1.Log/ReadBatch"
+	Log_ReadStream_FullMethodName   = "/synod.v1.Log/ReadStream"
 	Log_Subscribe_FullMethodName    = "/synod.v1.Log/Subscribe"
 	Log_Tail_FullMethodName         = "/synod.v1.Log/Tail"
 	Log_ListStreams_FullMethodName  = "/synod.v1.Log/ListStreams"
@@ -52,9 +52,9 @@ type LogClient interface {
 	// Returns a page of entries. To load a stream, set only `stream`, and while the response has `more`, repeat the request with
 	// the response's `position`. The stream's version is the index of the last entry, or 0 if there is none.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (*ReadResponse, error)
-	// Returns a page for each of several reads, all from one view of the log. For many small reads it costs far less than
-	// a request for each.
-	ReadBatch(ctx context.Context, in *ReadBatchRequest, opts ...grpc.CallOption) (*ReadBatchResponse, error)
+	// Sends batches of small reads on one stream, which costs far less than a request for each. A response has the id of its
+	// request; responses arrive in any order. If the stream ends, send the batches that have no response on a new one.
+	ReadStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReadStreamRequest, ReadStreamResponse], error)
 	// Streams the entries from a start on, then new ones as they are appended: in order, and each once. After an error
 	// that allows a retry, subscribe again with the last `position` in place of the start.
 	Subscribe(ctx context.Context, in *SubscribeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SubscribeResponse], error)
@@ -113,19 +113,22 @@ func (c *logClient) Read(ctx context.Context, in *ReadRequest, opts ...grpc.Call
 	return out, nil
 }
 
-func (c *logClient) ReadBatch(ctx context.Context, in *ReadBatchRequest, opts ...grpc.CallOption) (*ReadBatchResponse, error) {
+func (c *logClient) ReadStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[ReadStreamRequest, ReadStreamResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(ReadBatchResponse)
-	err := c.cc.Invoke(ctx, Log_ReadBatch_FullMethodName, in, out, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Log_ServiceDesc.Streams[1], Log_ReadStream_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
-	return out, nil
+	x := &grpc.GenericClientStream[ReadStreamRequest, ReadStreamResponse]{ClientStream: stream}
+	return x, nil
 }
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Log_ReadStreamClient = grpc.BidiStreamingClient[ReadStreamRequest, ReadStreamResponse]
 
 func (c *logClient) Subscribe(ctx context.Context, in *SubscribeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SubscribeResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &Log_ServiceDesc.Streams[1], Log_Subscribe_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &Log_ServiceDesc.Streams[2], Log_Subscribe_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -215,9 +218,9 @@ type LogServer interface {
 	// Returns a page of entries. To load a stream, set only `stream`, and while the response has `more`, repeat the request with
 	// the response's `position`. The stream's version is the index of the last entry, or 0 if there is none.
 	Read(context.Context, *ReadRequest) (*ReadResponse, error)
-	// Returns a page for each of several reads, all from one view of the log. For many small reads it costs far less than
-	// a request for each.
-	ReadBatch(context.Context, *ReadBatchRequest) (*ReadBatchResponse, error)
+	// Sends batches of small reads on one stream, which costs far less than a request for each. A response has the id of its
+	// request; responses arrive in any order. If the stream ends, send the batches that have no response on a new one.
+	ReadStream(grpc.BidiStreamingServer[ReadStreamRequest, ReadStreamResponse]) error
 	// Streams the entries from a start on, then new ones as they are appended: in order, and each once. After an error
 	// that allows a retry, subscribe again with the last `position` in place of the start.
 	Subscribe(*SubscribeRequest, grpc.ServerStreamingServer[SubscribeResponse]) error
@@ -252,8 +255,8 @@ func (UnimplementedLogServer) AppendStream(grpc.BidiStreamingServer[AppendStream
 func (UnimplementedLogServer) Read(context.Context, *ReadRequest) (*ReadResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Read not implemented")
 }
-func (UnimplementedLogServer) ReadBatch(context.Context, *ReadBatchRequest) (*ReadBatchResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method ReadBatch not implemented")
+func (UnimplementedLogServer) ReadStream(grpc.BidiStreamingServer[ReadStreamRequest, ReadStreamResponse]) error {
+	return status.Error(codes.Unimplemented, "method ReadStream not implemented")
 }
 func (UnimplementedLogServer) Subscribe(*SubscribeRequest, grpc.ServerStreamingServer[SubscribeResponse]) error {
 	return status.Error(codes.Unimplemented, "method Subscribe not implemented")
@@ -340,23 +343,12 @@ func _Log_Read_Handler(srv interface{}, ctx context.Context, dec func(interface{
 	return interceptor(ctx, in, info, handler)
 }
 
-func _Log_ReadBatch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(ReadBatchRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(LogServer).ReadBatch(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Log_ReadBatch_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(LogServer).ReadBatch(ctx, req.(*ReadBatchRequest))
-	}
-	return interceptor(ctx, in, info, handler)
+func _Log_ReadStream_Handler(srv interface{}, stream grpc.ServerStream) error {
+	return srv.(LogServer).ReadStream(&grpc.GenericServerStream[ReadStreamRequest, ReadStreamResponse]{ServerStream: stream})
 }
+
+// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
+type Log_ReadStreamServer = grpc.BidiStreamingServer[ReadStreamRequest, ReadStreamResponse]
 
 func _Log_Subscribe_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(SubscribeRequest)
@@ -493,10 +485,6 @@ var Log_ServiceDesc = grpc.ServiceDesc{
 			Handler:    _Log_Read_Handler,
 		},
 		{
-			MethodName: "ReadBatch",
-			Handler:    _Log_ReadBatch_Handler,
-		},
-		{
 			MethodName: "Tail",
 			Handler:    _Log_Tail_Handler,
 		},
@@ -525,6 +513,12 @@ var Log_ServiceDesc = grpc.ServiceDesc{
 		{
 			StreamName:    "AppendStream",
 			Handler:       _Log_AppendStream_Handler,
+			ServerStreams: true,
+			ClientStreams: true,
+		},
+		{
+			StreamName:    "ReadStream",
+			Handler:       _Log_ReadStream_Handler,
 			ServerStreams: true,
 			ClientStreams: true,
 		},
