@@ -8,6 +8,7 @@ import pytest
 
 import synod
 from synod import _group
+from synod._batcher import Batcher
 from synod._connection import Connection
 from synod.aio import AsyncClient
 from synod.v1 import log_pb2
@@ -18,15 +19,20 @@ COUNT = synod.Aggregate(0, lambda count, _: count + 1)
 @pytest.fixture
 def reads(monkeypatch):
     """The read requests of all clients."""
-    sent, attempt = [], Connection.attempt
+    sent, attempt, join = [], Connection.attempt, Batcher.join
 
     def counted(self, scope, method, request, timeout):
         response = attempt(self, scope, method, request, timeout)
-        if isinstance(request, (log_pb2.ReadRequest, log_pb2.ReadBatchRequest)):
+        if isinstance(request, log_pb2.ReadRequest):
             sent.append(request)
         return response
 
+    def joined(self, load):
+        sent.append(load.request)
+        join(self, load)
+
     monkeypatch.setattr(Connection, "attempt", counted)
+    monkeypatch.setattr(Batcher, "join", joined)
     return sent
 
 

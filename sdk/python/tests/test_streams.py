@@ -127,35 +127,53 @@ def test_a_cancelled_async_worker_finishes_its_job(synod_cluster, synod_log: syn
     queue.delete()
 
 
-def test_concurrent_loads_are_batched_and_what_is_not_served_is_read_alone(tmp_path):
-    overloads = [grpc.StatusCode.UNAVAILABLE] * 2
-    started, finish = threading.Event(), threading.Event()
+def test_loads_are_batched_and_what_is_not_served_is_read_alone(tmp_path):
+    overloads, restarts = [{"code": 8, "reason": errors_pb2.REASON_BACKPRESSURE}], [grpc.StatusCode.UNAVAILABLE]
+    is_held, is_idle = threading.Event(), threading.Event()
 
-    def page(tag, payload):
-        return log_pb2.ReadResponse(entries=[log_pb2.Entry(index=1, tags=[tag], payload=payload)], next=2, last_index=1)
+    def page(payload):
+        return log_pb2.ReadResponse(entries=[log_pb2.Entry(index=1, payload=payload)], next=2, last_index=1)
 
-    def read(request, _):
-        if (tag := request.query.items[0].tags[0]) == "first":
-            started.set()
-            finish.wait()
-        return page(tag, b"alone")
+    def read_stream(requests, context):
+        held = []
+        for request in requests:
+            response = log_pb2.ReadStreamResponse(request_id=request.request_id, pages=[page(b"batched")])
+            match request.reads[0].stream:
+                case "cold":
+                    held.append(response)
+                    is_held.set()
+                    continue
+                case "denied":
+                    context.abort(grpc.StatusCode.PERMISSION_DENIED, "denied")
+                case "unserved":
+                    response.pages[0].Clear()
+                case "retried" if restarts:
+                    context.abort(restarts.pop(), "stopping")
+                case "retried" if overloads:
+                    response = log_pb2.ReadStreamResponse(request_id=request.request_id, failure=overloads.pop())
+                case "last":
+                    yield from held
+            yield response
+        is_idle.set()
 
-    def read_batch(request, context):
-        if (tag := request.reads[0].stream) == "failed":
-            context.abort(grpc.StatusCode.PERMISSION_DENIED, "denied")
-        if tag == "served" and overloads:
-            context.abort(overloads.pop(), "overloaded")
-        return log_pb2.ReadBatchResponse(pages=[{} if tag == "unserved" else page("served", b"batched")])
-
-    with fake_member(tmp_path, Read=read, ReadBatch=read_batch) as log, ThreadPoolExecutor(1) as pool:
+    with (
+        fake_member(tmp_path, Read=lambda *_: page(b"alone"), ReadStream=read_stream) as log,
+        ThreadPoolExecutor(1) as pool,
+    ):
 
         def load(tag):
             return log.stream(tag).load()[0][0].text
 
-        assert load("served") == "alone"
-        pool.submit(load, "first")
-        try:
-            assert started.wait(60)
-            assert [load(tag) for tag in ("unserved", "failed", "served")] == ["alone", "alone", "batched"]
-        finally:
-            finish.set()
+        assert [load(tag) for tag in ("lone", "unserved", "denied", "retried")] == [
+            "batched",
+            "alone",
+            "alone",
+            "batched",
+        ]
+        cold = pool.submit(load, "cold")
+        assert is_held.wait(60)
+        assert load("warm") == "batched" and not cold.done()
+        is_idle.clear()
+        assert load("last") == cold.result() == "batched"
+        assert is_idle.wait(60)
+        assert load("reopened") == "batched"

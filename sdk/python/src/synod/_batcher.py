@@ -1,28 +1,36 @@
-"""Combines concurrent loads of streams into one request, which costs far more than their entries.
+"""Sends loads of streams in batches on one stream, because a request costs far more than their entries.
 
-One batch is in flight, and the loads that begin meanwhile go into the next one. So a batch is sent after all its loads
-have begun, and is linearizable for each. A load waits for a slow batch, and joins another after a transient failure, so
-overload never multiplies requests. It is sent alone only if the member declines to serve it in a batch."""
+A few batches are in flight, and the loads that begin meanwhile go into the next one. A lone load is a batch of one. A
+batch is sent after all its loads have begun, so it is linearizable for each. A load waits for a slow batch, and joins
+another after a transient failure, so overload never multiplies requests. It gets a request of its own only if a batch
+cannot serve it."""
 
 from __future__ import annotations
 
 import copy
+import itertools
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
+from queue import Empty, SimpleQueue
 from typing import cast
 
-from synod._connection import ATTEMPT_TIMEOUT, Connection
-from synod._errors import AttemptError, Reason
+from synod._connection import Connection
+from synod._errors import AttemptError, Reason, SynodError, from_failure, transport
 from synod._threads import Scope
 from synod.v1 import log_pb2
 
 _MAX_LOADS = 256
 _MAX_TAG_BYTES = 255
+#: More than one, so that a batch which waits for the disk does not delay the next.
+_BATCHES_IN_FLIGHT = 2
+#: Seconds after which an unused stream is closed: it has two threads, and the member counts it as an open request.
+_IDLE_TIMEOUT = 1.0
+
+_Requests = SimpleQueue[log_pb2.ReadStreamRequest | None]
 
 
 @dataclass
@@ -62,6 +70,15 @@ def _batched(request: log_pb2.ReadRequest) -> log_pb2.ReadRequest | None:
     return log_pb2.ReadRequest(stream=tag)
 
 
+def _finish(loads: Iterable[Load], failure: AttemptError | None) -> None:
+    """Wakes the loads of a batch. A permanent failure may concern only one of them, so each is then sent alone."""
+    for load in loads:
+        if failure is not None and failure.is_retryable:
+            load.failure = failure
+        if (wake := load.wake) is not None:
+            wake()
+
+
 class Batcher:
     """Requests the pages of loads."""
 
@@ -69,33 +86,27 @@ class Batcher:
         self.connection = connection
         self._lock = threading.Lock()
         self._waiting: deque[Load] = deque()
-        self._in_progress = 0
-        self._is_sending = False
+        #: The batches without a response, by their ids.
+        self._in_flight: dict[int, list[Load]] = {}
+        self._next_id = itertools.count(1)
+        #: The requests of the open stream.
+        self._requests: _Requests | None = None
 
     def page(self, request: log_pb2.ReadRequest, timeout: float) -> log_pb2.ReadResponse:
-        """The response to a load's request. A lone load is not batched: it would only pay for the handover."""
-        # After a fork, the lock may be held.
-        if (failed := self.connection.fork_error()) is not None:
-            raise failed.error()
-        deadline = time.monotonic() + timeout
-        with self._lock:
-            self._in_progress += 1
-        try:
-            wanted = _batched(request) if self._in_progress > 1 else None
-            page = self.connection.retry(partial(self._attempt, wanted), timeout) if wanted else None
-            left = max(deadline - time.monotonic(), 0.001)
-            return cast(log_pb2.ReadResponse, page or self.connection.request(self.connection.log.Read, request, left))
-        finally:
-            with self._lock:
-                self._in_progress -= 1
+        """The response to a load's request."""
+        deadline, wanted = time.monotonic() + timeout, _batched(request)
+        page = self.connection.retry(partial(self._attempt, wanted), timeout) if wanted else None
+        left = max(deadline - time.monotonic(), 0.001)
+        return cast(log_pb2.ReadResponse, page or self.connection.request(self.connection.log.Read, request, left))
 
     def join(self, load: Load) -> None:
         """Adds a load to the next batch."""
+        # After a fork, the lock may be held.
+        if (failed := self.connection.fork_error()) is not None:
+            raise failed.error()
         with self._lock:
             self._waiting.append(load)
-            if not self._is_sending:
-                self.connection.workers.run(self._send)
-                self._is_sending = True
+            self._send_ready()
 
     def _attempt(self, wanted: log_pb2.ReadRequest, scope: Scope, timeout: float) -> log_pb2.ReadResponse | None:
         scope.check()
@@ -112,33 +123,70 @@ class Batcher:
             raise copy.copy(load.failure)
         return load.page
 
+    def _send_ready(self) -> None:
+        """Sends as many batches as may be in flight. Called with the lock."""
+        while len(self._in_flight) < _BATCHES_IN_FLIGHT and (loads := self._take()):
+            if self._requests is None:
+                requests = _Requests()
+                self.connection.workers.run(partial(self._run_stream, requests))
+                self._requests = requests
+            request_id, left = next(self._next_id), max(load.deadline for load in loads) - time.monotonic()
+            self._in_flight[request_id] = loads
+            reads, timeout_ms = [load.request for load in loads], max(int(left * 1000), 1)
+            self._requests.put(log_pb2.ReadStreamRequest(request_id=request_id, reads=reads, timeout_ms=timeout_ms))
+
     def _take(self) -> list[Load]:
         loads: list[Load] = []
-        with self._lock:
-            while self._waiting and len(loads) < _MAX_LOADS:
-                if (load := self._waiting.popleft()).wake is not None:
-                    loads.append(load)
-            self._is_sending = bool(loads)
+        while self._waiting and len(loads) < _MAX_LOADS:
+            if (load := self._waiting.popleft()).wake is not None:
+                loads.append(load)
         return loads
 
-    def _send(self) -> None:
-        while loads := self._take():
-            # Each load is then sent alone, and reports its own error. This loop must go on for later loads.
-            with suppress(Exception):
-                self._serve(loads)
-            for load in loads:
-                if (wake := load.wake) is not None:
-                    wake()
+    def _outgoing(self, requests: _Requests) -> Iterator[log_pb2.ReadStreamRequest]:
+        """The requests of a stream, until it is idle or has ended."""
+        while True:
+            try:
+                yield from iter(partial(requests.get, timeout=_IDLE_TIMEOUT), None)
+                return
+            except Empty:
+                with self._lock:
+                    if self._requests is requests and not self._in_flight:
+                        self._requests = None
+                        return
 
-    def _serve(self, loads: list[Load]) -> None:
-        connection, request = self.connection, log_pb2.ReadBatchRequest(reads=[load.request for load in loads])
-        left = min(max(load.deadline for load in loads) - time.monotonic(), ATTEMPT_TIMEOUT)
+    def _run_stream(self, requests: _Requests) -> None:
+        """Opens a stream, and reads its responses until it ends."""
+        connection, failure = self.connection, None
         try:
-            response, _ = connection.attempt(connection.scope(), connection.log.ReadBatch, request, max(left, 0.001))
+            with connection.stream(
+                connection.scope(), connection.log.ReadStream, self._outgoing(requests)
+            ) as responses:
+                for response in responses:
+                    self._on_response(response)
+            failure = transport("the member closed the stream")
         except AttemptError as failed:
-            for load in loads:
-                load.failure = failed if failed.is_retryable else None
-            return
+            failure = failed
+        except SynodError:
+            # The client is closed, which each load then reports itself.
+            pass
+        finally:
+            requests.put(None)
+            self._on_end(requests, failure)
+
+    def _on_response(self, response: log_pb2.ReadStreamResponse) -> None:
+        with self._lock:
+            loads = self._in_flight.pop(response.request_id, [])
+            self._send_ready()
         for load, page in zip(loads, response.pages, strict=False):
             if page.next:
                 load.page = page
+        _finish(loads, from_failure(response.failure) if response.HasField("failure") else None)
+
+    def _on_end(self, requests: _Requests, failure: AttemptError | None) -> None:
+        with self._lock:
+            if self._requests is not requests:
+                # It was idle, and the batches in flight belong to the next stream.
+                return
+            lost, self._in_flight, self._requests = self._in_flight, {}, None
+            self._send_ready()
+        _finish(itertools.chain.from_iterable(lost.values()), failure)

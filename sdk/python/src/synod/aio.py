@@ -33,7 +33,7 @@ from synod._batcher import Load, can_batch, timed_out
 from synod._checkpoints import Checkpoint, Checkpoints, state_file
 from synod._client import Client, EventStream
 from synod._command import Command, Runtime
-from synod._connection import Connection
+from synod._connection import ATTEMPT_TIMEOUT, Connection
 from synod._consumers import Consumers
 from synod._endpoint import Endpoint
 from synod._errors import closed
@@ -200,14 +200,15 @@ class _LoopRuntime(Runtime):
             return await self.call(reader.load)
         woken, wake = _waker()
         wanted = log_pb2.ReadRequest(stream=tag)
-        load = Load(wanted, time.monotonic() + reader.timeout, wake)
+        began = time.monotonic()
+        load = Load(wanted, began + min(reader.timeout, ATTEMPT_TIMEOUT), wake)
         reader.batcher.join(load)
         try:
             await _wait_at_most(woken, wake, reader.timeout)
         finally:
             load.wake = None
         if (page := load.page) is None:
-            reader.timeout = load.deadline - time.monotonic()
+            reader.timeout -= time.monotonic() - began
             if reader.timeout <= 0:
                 raise (load.failure or timed_out()).error()
         elif not page.more:

@@ -323,19 +323,27 @@ class ReadRequest(_message.Message):
     retained_only: bool
     def __init__(self, stream: _Optional[str] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., mode: _Optional[_Union[ReadMode, str]] = ..., position: _Optional[str] = ..., reverse: bool = ..., limit: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., retained_only: bool = ..., **kwargs) -> None: ...
 
-class ReadBatchRequest(_message.Message):
-    __slots__ = ("reads", "consistency")
-    READS_FIELD_NUMBER: _ClassVar[int]
+class ReadStreamRequest(_message.Message):
+    __slots__ = ("request_id", "consistency", "reads", "timeout_ms")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     CONSISTENCY_FIELD_NUMBER: _ClassVar[int]
-    reads: _containers.RepeatedCompositeFieldContainer[ReadRequest]
+    READS_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    request_id: int
     consistency: Consistency
-    def __init__(self, reads: _Optional[_Iterable[_Union[ReadRequest, _Mapping]]] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
+    reads: _containers.RepeatedCompositeFieldContainer[ReadRequest]
+    timeout_ms: int
+    def __init__(self, request_id: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., reads: _Optional[_Iterable[_Union[ReadRequest, _Mapping]]] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
 
-class ReadBatchResponse(_message.Message):
-    __slots__ = ("pages",)
+class ReadStreamResponse(_message.Message):
+    __slots__ = ("pages", "request_id", "failure")
     PAGES_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    FAILURE_FIELD_NUMBER: _ClassVar[int]
     pages: _containers.RepeatedCompositeFieldContainer[ReadResponse]
-    def __init__(self, pages: _Optional[_Iterable[_Union[ReadResponse, _Mapping]]] = ...) -> None: ...
+    request_id: int
+    failure: _errors_pb2.Failure
+    def __init__(self, pages: _Optional[_Iterable[_Union[ReadResponse, _Mapping]]] = ..., request_id: _Optional[int] = ..., failure: _Optional[_Union[_errors_pb2.Failure, _Mapping]] = ...) -> None: ...
 
 class ReadResponse(_message.Message):
     __slots__ = ("entries", "more", "position", "cacheable", "next", "first_index", "last_index", "through")
