@@ -4,6 +4,7 @@ use super::data::DataSet;
 use super::loader::Loader;
 use super::plan::{Load, System, Workload};
 use super::results::Measurement;
+use super::stages::{Sampler, StageTime};
 use super::{Options, kafka};
 use crate::cluster::{Cluster, children, member_id, poll_until, temp_dir, usage, usage_with_children};
 use crate::compare::postgres;
@@ -25,7 +26,6 @@ const POSTGRES_SETTINGS: &[&str] = &[
     "hot_standby=off",
     "max_connections=300",
     "dynamic_shared_memory_type=mmap",
-    "wal_buffers=64MB",
     "max_wal_size=16GB",
     "checkpoint_timeout=1h",
     "random_page_cost=1.1",
@@ -34,6 +34,9 @@ const POSTGRES_SETTINGS: &[&str] = &[
     "wal_sender_timeout=0",
     "wal_receiver_timeout=0",
 ];
+
+/// With the primary, as many copies as Synod has. A commit waits for one of them, which also makes a majority.
+const POSTGRES_STANDBYS: usize = 2;
 
 const FILL_TIMEOUT: Duration = Duration::from_secs(600);
 /// How much longer than its measured time a load may take.
@@ -65,7 +68,7 @@ pub(super) struct Deployment<'a> {
 
 /// Totals whose growth a measurement reports. CPU times are in seconds.
 struct Counters {
-    servers_cpu: f64,
+    each_server_cpu: Vec<f64>,
     compiler_cpu: f64,
     client_cpu: f64,
     syncs: u64,
@@ -96,7 +99,8 @@ impl<'a> Deployment<'a> {
                 let version = format!("PostgreSQL {}", banner.split(' ').nth(2).unwrap_or_default());
                 let buffers = format!("shared_buffers={budget}MB");
                 let settings = [POSTGRES_SETTINGS, &[buffers.as_str()]].concat();
-                let (servers, dir) = postgres::start(programs, setup.dir(), 1, &settings, profile).await?;
+                let (servers, dir) =
+                    postgres::start(programs, setup.dir(), POSTGRES_STANDBYS, &settings, profile).await?;
                 (Processes::Peer { servers, dir }, Some(version))
             }
             System::Kafka | System::KafkaSynced => {
@@ -195,8 +199,12 @@ impl<'a> Deployment<'a> {
         }
     }
 
+    fn each_server_cpu(&self) -> Vec<f64> {
+        self.process_ids().iter().map(|process| usage_with_children(process).cpu).collect()
+    }
+
     fn servers_cpu(&self) -> f64 {
-        self.process_ids().iter().map(|process| usage_with_children(process).cpu).sum()
+        self.each_server_cpu().iter().sum()
     }
 
     fn peak_mib(&self) -> f64 {
@@ -209,7 +217,7 @@ impl<'a> Deployment<'a> {
 
     fn counters(&self, loader: &Loader) -> anyhow::Result<Counters> {
         Ok(Counters {
-            servers_cpu: self.servers_cpu(),
+            each_server_cpu: self.each_server_cpu(),
             compiler_cpu: self.process_ids().iter().map(|process| kafka::compiler_cpu(process)).sum(),
             client_cpu: loader.cpu(),
             syncs: self.profile.delayed_syncs()?,
@@ -306,6 +314,20 @@ impl<'a> Deployment<'a> {
         result.inspect_err(|_| self.print_logs())
     }
 
+    /// Runs a workload while Synod's leader and a follower are sampled.
+    pub(super) async fn measure_stages(
+        &mut self,
+        work: &Workload,
+        seconds: f64,
+    ) -> anyhow::Result<Vec<StageTime>> {
+        let (members, dir) = (self.process_ids(), temp_dir(self.options.setup.dir())?);
+        let sampler = Sampler::start([members[0].clone(), members[1].clone()], seconds, dir.path())?;
+        // Attaching takes a moment, in which the members are still suspended.
+        sleep(Duration::from_secs(1)).await;
+        let turn = self.measure(self.system, work, "", seconds).await?;
+        sampler.finish([turn.each_server_us[0], turn.each_server_us[1]]).await
+    }
+
     async fn measure_running(
         &mut self,
         system: System,
@@ -332,13 +354,17 @@ impl<'a> Deployment<'a> {
         self.loaders.insert(program, loader);
 
         let operations = load.operations.max(1) as f64;
+        let server_cpu = after.each_server_cpu.iter().zip(&before.each_server_cpu);
+        let each_server_us =
+            Vec::from_iter(server_cpu.map(|(after, before)| (after - before) * 1e6 / operations));
         Ok(Measurement {
             system,
             round: 0,
             tuning: tuning.to_owned(),
             load,
             client_us: (after.client_cpu - before.client_cpu) * 1e6 / operations,
-            servers_us: (after.servers_cpu - before.servers_cpu) * 1e6 / operations,
+            servers_us: each_server_us.iter().sum(),
+            each_server_us,
             idle_mib: self.idle_mib,
             peak_mib: self.peak_mib(),
             seals,

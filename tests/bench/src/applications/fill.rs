@@ -21,7 +21,9 @@ pub(super) async fn fill(
     let entries = data.streams(&sizes) * STREAM_LENGTH;
     let has_scans = workloads.iter().any(|work| matches!(work.load, Load::Scan { .. }));
     match data {
-        DataSet::Streams | DataSet::ColdStreams if deployment.system != System::Kafka => {
+        DataSet::Streams | DataSet::CachedStreams | DataSet::ColdStreams
+            if deployment.system != System::Kafka =>
+        {
             deployment.prepare(&format!("-work=fill -entries={entries}")).await?;
             if let Some(cluster) = deployment.cluster() {
                 set_seal_bytes(cluster, &format!("{}MiB", sizes.seal)).await?;
@@ -41,7 +43,7 @@ pub(super) async fn fill(
         _ => return Ok(()),
     }
     match data {
-        DataSet::Streams => deployment.prepare("-work=load-all").await,
+        DataSet::Streams | DataSet::CachedStreams => deployment.prepare("-work=load-all").await,
         DataSet::Log => Ok(()),
         // A small budget is soon full.
         _ => deployment.prepare("-work=load -clients=16 -duration=3s").await,

@@ -12,6 +12,7 @@ mod loader;
 pub(crate) mod plan;
 pub(crate) mod results;
 mod rounds;
+mod stages;
 pub(crate) mod tables;
 
 use crate::cluster::Setup;
@@ -57,6 +58,9 @@ pub(crate) struct Options {
     /// The measured time of each load that warms up, or that tries a setting of a client.
     #[arg(long, default_value_t = 1.0, value_name = "SECONDS")]
     trial_seconds: f64,
+    /// After the rounds, sample Synod for one more turn of each row, and print its CPU time by stage. Needs perf.
+    #[arg(long)]
+    stages: bool,
     #[command(flatten)]
     sizes: Sizes,
 }
@@ -67,8 +71,9 @@ pub(crate) struct Sizes {
     /// Measurements of each row and system.
     #[arg(long, default_value_t = 3, value_name = "N")]
     rounds: usize,
-    /// The measured time of each; half of it with one client or one stream.
-    #[arg(long, default_value_t = 10.0)]
+    /// The measured time of each; half of it with one client or one stream. A few seconds give a first impression, but miss
+    /// the seals.
+    #[arg(long, default_value_t = 60.0)]
     seconds: f64,
     /// Streams of commands and appends.
     #[arg(long, default_value_t = 100_000, value_name = "N", value_parser = clap::value_parser!(u64).range(256..))]
@@ -76,8 +81,8 @@ pub(crate) struct Sizes {
     /// Entries of a scan.
     #[arg(long, default_value_t = 5_000_000, value_name = "N")]
     scan_entries: u64,
-    /// A member's memory budget, and PostgreSQL's shared buffers.
-    #[arg(long, default_value_t = 512, value_name = "MIB")]
+    /// A member's memory budget, and PostgreSQL's shared buffers; by default that of `synod run`.
+    #[arg(long, default_value_t = 64, value_name = "MIB")]
     budget: u64,
     /// The same in the parts `cold` and `files`.
     #[arg(long, default_value_t = 8, value_name = "MIB")]
@@ -85,8 +90,8 @@ pub(crate) struct Sizes {
     /// The payloads, types and tags of the part `cold` are this many times the small budget.
     #[arg(long, default_value_t = 10, value_name = "N")]
     cold_factor: u64,
-    /// The distance between seals in the parts with commands, whose rounds write far less than the default of 64 MiB.
-    #[arg(long, default_value_t = 4, value_name = "MIB")]
+    /// The distance between seals in the parts with commands; by default that of a new log. Short rounds need less for a seal.
+    #[arg(long, default_value_t = 64, value_name = "MIB")]
     seal: u64,
     /// The history files that the part `files` compares with two.
     #[arg(long, default_value_t = 500, value_name = "N", value_parser = clap::value_parser!(u64).range(2..=700))]
@@ -141,7 +146,7 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
             _ = tokio::signal::ctrl_c() => bail!("interrupted; the report has the results so far"),
         }
     }
-    println!("{}\n{}", tables::details(&results), tables::targets(&results));
+    println!("{}{}\n{}", tables::details(&results), tables::stages(&results), tables::targets(&results));
     ensure!(failures.is_empty(), "name these rows to measure them again:\n{}", failures.join("\n"));
     Ok(())
 }

@@ -147,6 +147,7 @@ pub(super) const PARTS: &[Part] = &[
         row("commands/snapshots-64", "one stream with snapshots, 64 writers", HOT_SNAPSHOTS, 64, SYNOD, DataSet::Streams),
         row("commands/python-1", "Python's `decide`, 1 asyncio task", Load::Python, 1, SYNOD, DataSet::Streams),
         row("commands/python-64", "Python's `decide`, 64 asyncio tasks", Load::Python, 64, SYNOD, DataSet::Streams),
+        row("commands/cached", "commands, 256 clients, a budget of 512 MiB", COMMAND, 256, STORES, DataSet::CachedStreams),
     ] },
     Part { name: "cloud", is_cloud: true, workloads: &[
         row("cloud/lone", "commands, 1 client, cloud", COMMAND, 1, STORES, DataSet::Streams),

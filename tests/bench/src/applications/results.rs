@@ -2,6 +2,7 @@
 
 use super::Sizes;
 use super::plan::System;
+use super::stages::StageTime;
 use crate::report::{Report, Run};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -27,6 +28,9 @@ pub(crate) struct Row {
     pub(crate) is_kafka_warm: bool,
     pub(crate) probes: Vec<Probe>,
     pub(crate) measurements: Vec<Measurement>,
+    /// Of a turn of Synod after the rounds; empty unless it was sampled.
+    #[serde(default)]
+    pub(crate) stages: Vec<StageTime>,
 }
 
 /// The disk and the network at the start of a round.
@@ -60,6 +64,9 @@ pub(crate) struct Measurement {
     /// CPU time for an operation, including the load program's preparations.
     pub(crate) client_us: f64,
     pub(crate) servers_us: f64,
+    /// The same for each server. Synod's leader and PostgreSQL's primary are the first.
+    #[serde(default)]
+    pub(crate) each_server_us: Vec<f64>,
     /// The largest resident memory of a server: before any load, and until now.
     pub(crate) idle_mib: f64,
     pub(crate) peak_mib: f64,
@@ -88,6 +95,11 @@ impl Measurement {
         self.load.p50_ms
     }
 
+    /// On separate machines, this would limit the rate.
+    pub(crate) fn busiest_server_us(&self) -> f64 {
+        self.each_server_us.iter().copied().fold(0.0, f64::max)
+    }
+
     #[cfg(test)]
     pub(super) fn with_rate(per_second: f64) -> Measurement {
         Measurement {
@@ -100,7 +112,12 @@ impl Measurement {
 impl fmt::Display for Measurement {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{:16} {:8.0}/s  p50 {:6.2} ms  ", self.system.name(), self.rate(), self.p50())?;
-        write!(out, "{:6.1} + {:6.1} us  {:4.0} MiB  ", self.client_us, self.servers_us, self.peak_mib)?;
+        write!(
+            out,
+            "p99 {:7.2} ms  {:6.1} + {:6.1} us  ",
+            self.load.p99_ms, self.client_us, self.servers_us
+        )?;
+        write!(out, "busiest {:6.1} us  {:4.0} MiB  ", self.busiest_server_us(), self.peak_mib)?;
         write!(out, "{} seals  other load {:.0}%  {}", self.seals, self.foreign_load * 100.0, self.tuning)
     }
 }

@@ -61,6 +61,9 @@ pub(super) async fn run(
     for round in 0..options.sizes.rounds {
         rounds.measure_round(round, results).await?;
     }
+    if options.stages {
+        rounds.measure_stages(results).await?;
+    }
     Ok(rounds.failures)
 }
 
@@ -184,6 +187,20 @@ impl<'a> Rounds<'a> {
                 results.row_mut(work.id).measurements.push(Measurement { round, ..measurement });
                 results.save()?;
             }
+        }
+        Ok(())
+    }
+
+    /// Sampling slows the members down, so it has turns of its own, whose rates are not reported.
+    async fn measure_stages(&mut self, results: &mut Results) -> anyhow::Result<()> {
+        self.log(&format!("== {}: sampling", self.part.name));
+        for work in self.workloads.clone() {
+            let Some(deployment) = self.deployments.get_mut(&(System::Synod, work.data)) else { continue };
+            match deployment.measure_stages(work, work.seconds(self.options.sizes.seconds)).await {
+                Ok(stages) => results.row_mut(work.id).stages = stages,
+                Err(error) => self.fail(format!("{}, stages: {error:#}", work.id)),
+            }
+            results.save()?;
         }
         Ok(())
     }

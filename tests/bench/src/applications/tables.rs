@@ -24,7 +24,8 @@ enum Reference {
 }
 
 const TARGETS: &[(&str, Reference, Option<Bound>)] = &[
-    ("commands/many", Reference::Peer(Postgres), Some(AtLeast(2.5))),
+    ("commands/many", Reference::Peer(Postgres), Some(AtLeast(1.7))),
+    ("commands/cached", Reference::Peer(Postgres), Some(AtLeast(3.0))),
     ("cloud/many", Reference::Peer(Postgres), Some(AtLeast(2.5))),
     ("cold/many", Reference::Peer(Postgres), Some(AtLeast(1.2))),
     ("commands/separate", Reference::Peer(Postgres), Some(AtLeast(1.0))),
@@ -177,6 +178,7 @@ fn detail_row(results: &Results, id: &'static str, system: System) -> Option<Vec
         middle(|turn| turn.load.p99_ms),
         middle(|turn| turn.client_us),
         middle(|turn| turn.servers_us),
+        middle(Measurement::busiest_server_us),
         cell(&[last.peak_mib]),
         count(turns.iter().map(|turn| u64::from(turn.seals)).sum()),
         count(last.files),
@@ -190,7 +192,9 @@ fn detail_row(results: &Results, id: &'static str, system: System) -> Option<Vec
 fn describe(work: &plan::Workload, row: &Row) -> String {
     let sizes = &row.sizes;
     let more = match work.data {
-        DataSet::Streams | DataSet::ColdStreams => format!("; a seal every {} MiB", sizes.seal),
+        DataSet::Streams | DataSet::CachedStreams | DataSet::ColdStreams => {
+            format!("; a seal every {} MiB", sizes.seal)
+        }
         DataSet::Log => format!("; a scan reads {} entries", thousands(sizes.scan_entries)),
         _ => String::new(),
     };
@@ -207,7 +211,7 @@ fn describe(work: &plan::Workload, row: &Row) -> String {
 
 /// A section for each part. It has several tables if its rows were measured in several runs.
 pub(crate) fn details(results: &Results) -> String {
-    const HEADINGS: &str = "work|system|a second|p50 ms|p99 ms|client µs|servers µs|peak MiB|seals|files|stream length|JIT %|tuning";
+    const HEADINGS: &str = "work|system|a second|p50 ms|p99 ms|client µs|servers µs|busiest server µs|peak MiB|seals|files|stream length|JIT %|tuning";
     let mut text = String::new();
     for part in PARTS {
         let measured =
@@ -228,6 +232,23 @@ pub(crate) fn details(results: &Results) -> String {
             );
             text += &format!("\n\n{}\n", markdown(HEADINGS, &rows));
         }
+    }
+    text
+}
+
+/// A table for each row that was sampled.
+pub(super) fn stages(results: &Results) -> String {
+    let mut text = String::new();
+    for work in plan::workloads() {
+        let Some(row) = results.rows.get(work.id).filter(|row| !row.stages.is_empty()) else { continue };
+        let line = |name: &str, leader, follower| vec![name.to_owned(), number(leader), number(follower)];
+        let mut rows =
+            Vec::from_iter(row.stages.iter().map(|time| line(&time.stage, time.leader_us, time.follower_us)));
+        let leader = row.stages.iter().map(|time| time.leader_us).sum();
+        let follower = row.stages.iter().map(|time| time.follower_us).sum();
+        rows.push(line("**member**", leader, follower));
+        text +=
+            &format!("## Stages of {}\n\n{}\n", work.title, markdown("stage|leader µs|follower µs", &rows));
     }
     text
 }
@@ -281,7 +302,7 @@ mod tests {
         let mut results = Results::default();
         for (system, round, rate) in turns.iter().copied() {
             let turn = Measurement { system, round, ..Measurement::with_rate(rate) };
-            results.row_mut("commands/many").measurements.push(turn);
+            results.row_mut("commands/cached").measurements.push(turn);
         }
         targets(&results)
     }
@@ -292,13 +313,13 @@ mod tests {
         let synod = [(Synod, 0, 10.0), (Synod, 1, 30.0), (Synod, 2, 40.0)];
         let table =
             targets_of(&[synod, [(Postgres, 0, 5.0), (Postgres, 1, 20.0), (Postgres, 2, 10.0)]].concat());
-        assert!(table.contains("≥ 2.5 | 2.00 (1.50 to 4.00) | **missed**"), "{table}");
+        assert!(table.contains("≥ 3 | 2.00 (1.50 to 4.00) | **missed**"), "{table}");
     }
 
     #[test]
     fn a_failed_turn_does_not_shift_the_rounds() {
         let table = targets_of(&[(Synod, 0, 10.0), (Synod, 1, 30.0), (Postgres, 1, 10.0)]);
-        assert!(table.contains("≥ 2.5 | 3.00 | met"), "{table}");
+        assert!(table.contains("≥ 3 | 3.00 | met"), "{table}");
     }
 
     #[test]
