@@ -34,11 +34,11 @@ const STAGES: &[Stage] = &[
     stage("commands in the core", CONSENSUS, &["synod_log::"]),
     stage("the rest of the core", CONSENSUS, &["synod_paxos::", "replica::driver::"]),
     stage("gRPC to peers", CONSENSUS, &[]),
-    stage("seal", &[], &["maintenance::sealing::", "history::writer::", "history::sorter::"]),
+    stage("seal", &[], &["maintenance::sealing::", "history::writer::", "history::merge::"]),
     stage("load", &[], &["service::read::", "log_view::batch::", "log_view::entries::"]),
     stage("search", &[], &["log_view::search::"]),
     stage("tag and name index", &[], &["::indexer::", "::tag_index::", "synod_files::index::"]),
-    stage("admission, response", &[], &["service::appends::", "service::admission::", "synod_api::convert::", "StreamWorker"]),
+    stage("admission, response", &[], &["service::appends::", "service::admission::", "synod_api::convert::", "new_entries::", "append_view::", "StreamWorker"]),
     stage("gRPC to clients", &[], &["h2::", "hyper", "tonic", "synod_net::connections::", "synod_api::"]),
     stage("runtime, other", &[], &[]),
 ];
