@@ -26,6 +26,7 @@ pub(crate) mod footer;
 mod fuzzing;
 mod lookup;
 mod merge;
+pub(crate) mod posting_reader;
 pub(crate) mod postings;
 mod reader;
 mod records;

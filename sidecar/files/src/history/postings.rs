@@ -5,8 +5,7 @@ use crate::history::block::{Access, Block, BlockReader, BlockWriter};
 use crate::history::error::Error;
 use crate::history::records::BlockRecord;
 use crate::history::table::{RecordWriter, Table, TableWriter};
-use crate::history::table_set::TableSet;
-use crate::search::{BloomFilter, Direction, Posting, PostingSource, Span, TermBlock, TermCursor};
+use crate::search::{BloomFilter, Direction, Posting};
 use bytes::Bytes;
 use std::io::Write;
 use std::sync::Arc;
@@ -17,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_64;
 const FILTER_TERMS: usize = 3_200;
 
 /// The terms of a partition share their high bits, by which a filter selects its block.
-fn filter_key(term: u64) -> u64 {
+pub(crate) fn filter_key(term: u64) -> u64 {
     xxh3_64(&term.to_le_bytes())
 }
 
@@ -101,52 +100,5 @@ impl Filters {
     pub(crate) fn may_contain(&self, term: u64) -> bool {
         let position = self.partitions.partition_point(|(last, _)| *last < term);
         self.partitions.get(position).is_some_and(|(_, filter)| filter.may_contain(filter_key(term)))
-    }
-}
-
-/// A file as the source of a search.
-pub(crate) struct PostingReader<'a> {
-    pub(crate) blocks: &'a BlockReader,
-    pub(crate) tables: &'a TableSet,
-    /// The file's filters, if they are in memory.
-    pub(crate) filters: Option<&'a Filters>,
-}
-
-impl PostingReader<'_> {
-    /// False only if the file does not have the term.
-    pub(crate) fn may_contain(&self, term: u64) -> Result<bool, Error> {
-        if let Some(filters) = self.filters {
-            return Ok(filters.may_contain(term));
-        }
-        let is_before = |record: &BlockRecord| record.last < term;
-        let found = self.tables.filters.seek(self.blocks, Direction::Forward, Access::Lookup, is_before)?;
-        let Some(found) = found else { return Ok(false) };
-        Ok(self
-            .blocks
-            .read::<BloomFilter>(found.record().block, Access::Lookup)?
-            .may_contain(filter_key(term)))
-    }
-}
-
-impl PostingSource for PostingReader<'_> {
-    type Error = Error;
-
-    fn seek(&mut self, cursor: &mut TermCursor, rest: Span) -> Result<Option<u64>, Error> {
-        let (term, direction) = (cursor.term, cursor.direction);
-        if cursor.is_new() && !self.may_contain(term)? {
-            return Ok(None);
-        }
-        cursor.seek_in_blocks(rest, |from| {
-            let bound = Posting { term, index: from + u64::from(direction == Direction::Backward) };
-            let is_before = |posting: &Posting| *posting < bound;
-            let found = self.tables.postings.seek(self.blocks, direction, Access::Lookup, is_before)?;
-            let records = found.as_ref().map_or(&[][..], |found| &found.leaf.records);
-            let start = records.partition_point(|posting| posting.term < term);
-            let end = records.partition_point(|posting| posting.term <= term);
-            Ok(TermBlock {
-                indexes: records[start..end].iter().map(|posting| posting.index).collect(),
-                is_last: if direction == Direction::Forward { end < records.len() } else { start > 0 },
-            })
-        })
     }
 }

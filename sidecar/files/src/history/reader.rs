@@ -6,7 +6,7 @@ use crate::history::entries::{EntryBlock, find_entry};
 use crate::history::error::Error;
 use crate::history::folder::path;
 use crate::history::footer::Footer;
-use crate::history::postings::PostingReader;
+use crate::history::posting_reader::PostingReader;
 use crate::history::records::{BlockRecord, NameKind, TombstoneRecord, TypeSummary};
 use crate::history::table::Records;
 use crate::search::{Direction, Item, Matches, Posting, Search, Span};

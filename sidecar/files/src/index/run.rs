@@ -4,7 +4,8 @@
 
 use crate::history::block::{BlockReader, BlockWriter};
 use crate::history::footer::{FOOTER_BYTES, Footer};
-use crate::history::postings::{Filters, PostingReader};
+use crate::history::posting_reader::PostingReader;
+use crate::history::postings::Filters;
 use crate::history::table_set::{RecordSet, TableSet};
 use crate::history::{Cache, create_run};
 use crate::index::types::Error;
