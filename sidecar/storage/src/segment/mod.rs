@@ -27,7 +27,7 @@ use synod_paxos::Slot;
 /// members that catch up.
 const CACHE_BYTES: usize = 8 << 20;
 /// Page cache of an older segment while it is open, in bytes: enough for the branch pages that a read passes.
-const OLDER_CACHE_BYTES: usize = 128 << 10;
+const OLDER_CACHE_BYTES: usize = 1 << 20;
 /// Suffix of a file that is not complete yet.
 const NEW: &str = ".new";
 
