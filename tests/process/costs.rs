@@ -161,7 +161,7 @@ async fn bytes_written_for_occasional_appends() {
         append(number).await;
     }
     let (before, start) = (io_bytes(member, "wchar"), std::time::Instant::now());
-    for number in 0..32 {
+    for number in 0..40 {
         append(number).await;
     }
     let each = (io_bytes(member, "wchar") - before) as f64 / start.elapsed().div_duration_f64(INTERVAL);

@@ -42,7 +42,7 @@ pub(crate) use witness::check_segment;
 
 /// Batching delay: how long a record waits for others before it is moved. A transaction writes about ten pages however little
 /// it changes, so a shorter delay would multiply what a log with few appends writes.
-const BATCH_DELAY: Duration = Duration::from_secs(2);
+const BATCH_DELAY: Duration = Duration::from_secs(5);
 /// Minimum length of each file, in bytes. Every length is a multiple of it.
 const MIN_FILE_BYTES: u64 = 16 << 10;
 /// Maximum length of each file, in bytes.
