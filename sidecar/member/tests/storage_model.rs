@@ -352,7 +352,7 @@ fn directories_of_old_versions_are_rejected() {
     for name in ["segment-0000000001.redb", "journal-0", "journal-1", "journal-witness"] {
         std::fs::write(killed.path().join(DIRECTORY).join(name), "unreadable").unwrap();
     }
-    for dir in [killed, directory_of_format(2), directory_of_format(7)] {
+    for dir in [killed, directory_of_format(2), directory_of_format(7), directory_of_format(8)] {
         for error in rejections(dir.path()) {
             assert!(matches!(error, StorageError::OldFormat { .. }), "{error}");
             assert!(error.to_string().contains("that program's `synod export`"), "{error}");

@@ -142,8 +142,8 @@ pub enum StorageError {
         /// The newest format that this program supports.
         known: u64,
     },
-    /// Version 0.3.0 or an earlier one wrote the directory.
-    #[error("{} was written by Synod 0.3.0 or earlier, whose format this version cannot read. Run the log with the program \
+    /// Version 0.3.0, an earlier one or an older development build wrote the directory.
+    #[error("{} was written by Synod 0.3.0 or earlier, or by an older development build, whose format this version cannot read. Run the log with the program \
          that wrote it, or move its entries to a new log with that program's `synod export` (docs/guides/migrate.md)", dir.display())]
     OldFormat {
         /// The data directory.
