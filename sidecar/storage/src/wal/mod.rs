@@ -43,6 +43,8 @@ pub(crate) use witness::check_segment;
 /// Batching delay: how long a record waits for others before it is moved. A transaction writes about ten pages however little
 /// it changes, so a shorter delay would multiply what a log with few appends writes.
 const BATCH_DELAY: Duration = Duration::from_secs(5);
+/// The same while the next transaction frees a trimmed segment, for which a full disk may be waiting.
+const ROLL_DELAY: Duration = Duration::from_millis(200);
 /// Minimum length of each file, in bytes. Every length is a multiple of it.
 const MIN_FILE_BYTES: u64 = 16 << 10;
 /// Maximum length of each file, in bytes.
@@ -79,6 +81,8 @@ struct UnmovedRecords {
     moved: u64,
     /// Extents up to this slot are in the database.
     indexed_through: Slot,
+    /// Whether the next transaction replaces a segment of which most is trimmed.
+    awaits_roll: bool,
     /// Whether a WAL should be created.
     wants_wal: bool,
     /// A WAL that was created and is not used yet.
@@ -174,6 +178,7 @@ impl Shared {
         self.recent.remove_through(through);
         let mut queue = self.queue();
         (queue.moved, queue.indexed_through) = (through, store.indexed_through());
+        queue.awaits_roll = store.roll_early;
         Ok(())
     }
 
@@ -222,7 +227,8 @@ impl Shared {
         loop {
             let mut queue = self.queue();
             loop {
-                let rest = queue.since.map(|since| BATCH_DELAY.saturating_sub(since.elapsed()));
+                let delay = if queue.awaits_roll { ROLL_DELAY } else { BATCH_DELAY };
+                let rest = queue.since.map(|since| delay.saturating_sub(since.elapsed()));
                 if queue.closing
                     || queue.wants_wal
                     || queue.bytes >= self.batch_bytes
