@@ -60,7 +60,12 @@ async fn damaged_run_is_rebuilt_while_the_member_runs() {
             // A read notices no damage in what is cached, so each round begins with an empty cache.
             member.kill();
             let log = start(member).await;
-            wait_for_runs(member, 2).await;
+            // A rebuild also writes the memtable, as a third run.
+            until("the runs are loaded", || async {
+                let runs = member.metric("synod_index_runs");
+                if runs >= 2 { Ok(()) } else { Err(runs) }
+            })
+            .await;
             let before = member.metric("synod_index_damaged_total");
             damage.apply(&files[at], &files[1 - at]);
             let query = all_of(&["a3"]);
