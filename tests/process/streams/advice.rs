@@ -232,13 +232,15 @@ async fn many_added_types_beside_a_far_timer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "suite: streams"]
+#[ignore = "suite: process"]
 async fn a_full_disk() {
     for enlarges in [true, false] {
         let (mounts, mut volume) = (Mounts::new(), std::path::PathBuf::new());
         let cluster = Cluster::start_with(1, |member| {
             volume.clone_from(&member.data_dir);
-            member.data_dir = mounts.mount_tmpfs(&volume, 256);
+            member.data_dir = mounts.mount_tmpfs(&volume, 96);
+            // The default for this size. The members of tests have none.
+            member.extra.push("--disk-reserve=24MiB".into());
         })
         .await;
         cluster.form().await;
@@ -256,14 +258,14 @@ async fn a_full_disk() {
             &["make the volume larger", "retention, which removes entries once queues"],
         );
         if enlarges {
-            mounts.enlarge(&volume, 512);
+            mounts.enlarge(&volume, 256);
         } else {
             change_settings(&shop.cluster, &["--retain-bytes", "2MiB"]).await;
         }
         assert_eq!(work_off(&shop.queue, 0).await, [3]);
         until("there is space", || async {
             let free = shop.cluster.members[0].metric("synod_disk_free_bytes");
-            if free > 96 << 20 { Ok(()) } else { Err(free) }
+            if free > 36 << 20 { Ok(()) } else { Err(free) }
         })
         .await;
         until("appends resume", || shop.client.append("retried")).await;
