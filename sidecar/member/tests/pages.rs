@@ -328,7 +328,9 @@ fn a_sector_that_cannot_be_read_is_like_a_damaged_one() {
     let image = member_image(SLOTS, End::Closed);
     let starts = |disk: &Disk| catch_unwind(AssertUnwindSafe(|| open(disk).is_ok())).unwrap_or(false);
     let (mut sectors, mut worse) = (0, Vec::new());
-    for (name, file) in image.names.iter().filter(|(name, _)| name.ends_with(".redb")) {
+    // A segment that is only prepared has no checksums, so the flip of an unused byte in it is no damage.
+    let has_checksums = |name: &str| image.names.contains_key(&format!("{name}.sums"));
+    for (name, file) in image.names.iter().filter(|(name, _)| has_checksums(name)) {
         for page in 0..image.files[file].len().div_ceil(PAGE) {
             let mut damaged = image.clone();
             damaged.named_file_mut(name)[page * PAGE + 700] ^= 1;
