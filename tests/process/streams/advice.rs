@@ -231,6 +231,41 @@ async fn many_added_types_beside_a_far_timer() {
     shop.close_without(&[marker]).await;
 }
 
+/// Property: however many earlier widenings have skipped entries, one that is accepted delivers its jobs, and one that is
+/// rejected changes nothing, also when it is retried.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_widening_at_the_limit_of_queries_is_whole_or_rejected() {
+    let shop = Shop::open().await;
+    let mut rejected = 0;
+    for skips in 0..8 {
+        let (name, queue) = (format!("timer-{skips}"), shop.client.queue(format!("queue-{skips}")));
+        queue.create(Query::types([&name])).await.unwrap();
+        let timer = NewEntry::new("").event_type(&name).delay(Duration::from_hours(24));
+        let timer =
+            shop.client.append_entries(vec![timer], AppendOptions::default()).await.unwrap().last_index;
+        for skip in 0..skips {
+            let name = format!("skipped-{skips}-{skip}");
+            let skipped = shop.append(&name).await;
+            queue.create_with(Query::types([name]), starting_after(skipped)).await.unwrap();
+        }
+        let name = format!("added-{skips}");
+        let earlier = shop.append(&name).await;
+        let widen = || queue.create_with(Query::types([&name]), starting_after(earlier - 1));
+        if let Err(error) = widen().await {
+            rejected += 1;
+            assert_says(&error.message, &["let them finish"]);
+            assert_eq!(widen().await.unwrap_err().message, error.message);
+            assert!(work_off(&queue, 0).await.is_empty());
+            queue.cancel(&[timer]).await.unwrap();
+            widen().await.unwrap();
+        }
+        let later = shop.append(&name).await;
+        assert_eq!(work_off(&queue, 0).await, [earlier, later], "after {skips} skips");
+    }
+    assert!((1..=4).contains(&rejected), "{rejected} widenings were rejected");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_full_disk() {

@@ -7,6 +7,7 @@ use super::status::QueueState;
 use super::{config, unknown_queue};
 use crate::convert;
 use crate::service::{RequestContext, Service};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::history::Range;
@@ -166,7 +167,13 @@ impl Service {
         // A worker of an earlier release must not bring back what an update has removed.
         let is_known = state.declared.versions.iter().any(|version| version.query.includes(&query));
         let Some(added) = query.without(&config.widened_query()).filter(|_| !is_known) else {
-            return self.try_update(context, state, config, None, None).await;
+            let awaits_widening = !config.query.includes(&query) && config.widened_query().includes(&query);
+            let is_updated = self.try_update(context, state, config, None, None).await?;
+            if is_updated && awaits_widening {
+                // If an earlier request could not finish the widening, this one must not report that the jobs will run.
+                self.widen(context, &state.name).await?;
+            }
+            return Ok(is_updated);
         };
         if config.widening.is_some() {
             let message = "the queue is still taking the earlier jobs of its last added type: let its workers run, and retry";
@@ -176,16 +183,7 @@ impl Service {
             return Ok(false);
         }
         let after = self.start_of_widening(context, state, &added, after).await?;
-        // An intent that cannot be carried out would make the next request succeed, and its jobs would not run.
-        if let [oldest, next, ..] = &state.declared.versions[..]
-            && state.declared.versions.len() >= limits::QUEUE_QUERIES
-            && !self.are_finished(context, state, Range { after: oldest.after, through: next.after }).await?
-        {
-            return Err(failure::invalid(
-                "a queue keeps 8 queries, and the oldest has unfinished jobs or dead letters: let them finish first, or \
-                 create a separate queue for the added types",
-            ));
-        }
+        self.check_room_for_widening(context, state, &added, after).await?;
         // The intent comes first, so that the leader can finish what this request begins.
         config.widening = Some(Box::new(QueryVersion { after, query: added }));
         if !self.try_update(context, state, config, None, None).await? {
@@ -228,16 +226,44 @@ impl Service {
                  them, even if another queue has; or set `after` to {tail} to skip them. Neither repeats a job of this queue"
             )));
         }
-        let versions = state.declared.widened(Range { after: start, through: tail }, added).versions;
-        let oldest_kept =
-            versions[(versions.len() + TRANSIENT_QUERIES).saturating_sub(limits::QUEUE_QUERIES)].after;
-        if oldest_kept > start {
+        Ok(start)
+    }
+
+    /// Fails unless the queue can drop as many of its oldest queries as the widening needs. An intent that cannot be carried out
+    /// would hold up the added jobs, and every later widening.
+    async fn check_room_for_widening(
+        &self,
+        context: &RequestContext,
+        state: &QueueState,
+        added: &Query,
+        start: Index,
+    ) -> Result<()> {
+        let tail = state.progress.end.index;
+        let (versions, further) = match start < tail {
+            true => (
+                state.declared.widened(Range { after: start, through: tail }, added).versions,
+                TRANSIENT_QUERIES,
+            ),
+            false => (state.declared.versions.clone(), 1),
+        };
+        let surplus = (versions.len() + further).saturating_sub(limits::QUEUE_QUERIES);
+        if surplus == 0 {
+            return Ok(());
+        }
+        let dropped = Range { after: versions[0].after, through: versions[surplus].after };
+        if dropped.through > start {
             return Err(failure::invalid(
                 "the queue's query has changed too often since `after`: create a separate queue for the added types, or \
                  give a later `after`, which skips entries",
             ));
         }
-        Ok(start)
+        if !self.are_finished(context, state, dropped).await? {
+            return Err(failure::invalid(
+                "a queue keeps 8 queries, and the oldest has unfinished jobs or dead letters: let them finish first, or \
+                 create a separate queue for the added types",
+            ));
+        }
+        Ok(())
     }
 
     /// Continues a queue's widening as far as its free records allow. Any member may do so at any time.
@@ -276,15 +302,21 @@ impl Service {
             let queues = system.queues().all().iter().filter(|(_, queue)| queue.config.widening.is_some());
             Vec::from_iter(queues.map(|(name, _)| name.clone()))
         };
+        let mut warned = BTreeSet::new();
         loop {
             tokio::time::sleep(INTERVAL).await;
             if !self.shared.handle().summary().leads {
                 continue;
             }
             let names = self.shared.handle().inspect(unfinished).await.ok().flatten().unwrap_or_default();
+            warned.retain(|name| names.contains(name));
             for name in names {
                 let context = RequestContext::new(&tonic::Extensions::default(), None);
-                if let Err(failure) = self.widen(&context, &name).await {
+                let Err(failure) = self.widen(&context, &name).await else { continue };
+                // Other failures pass without anybody's help.
+                if failure.reason() == Reason::Invalid && warned.insert(name.clone()) {
+                    tracing::warn!(queue = name, error = failure.message, "the jobs of an added type wait");
+                } else {
                     tracing::debug!(queue = name, error = failure.message, "the query was not widened");
                 }
             }
