@@ -12,7 +12,7 @@ use synod_paxos::{
 use xxhash_rust::xxh3::Xxh3;
 
 pub(crate) const RECORDS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("rows");
-/// Slot, number of entries that begin before the piece, and its number -> a piece of a batch; see [`crate::segment::pieces`].
+/// Slot, number of entries that begin in the piece or before it, and its number -> a piece of a batch; see [`crate::segment::pieces`].
 pub(crate) const PIECES: TableDefinition<'_, PieceKey, &[u8]> = TableDefinition::new("pieces");
 pub(crate) type PieceKey = (u64, u32, u32);
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");

@@ -2,11 +2,12 @@
 //!
 //! ```text
 //!   rows[slot]:                  header | head of the batch: its time and its grants
-//!   pieces[slot, 0, 0]:          checksum | 0    | entry 0 | entry 1 | first part of entry 2
-//!   pieces[slot, 3, 1]:          checksum | 1500 | rest of entry 2 | entry 3 | ...
+//!   pieces[slot, 3, 0]:          checksum | 0 | 0    | entry 0 | entry 1 | first part of entry 2
+//!   pieces[slot, 5, 1]:          checksum | 3 | 1500 | rest of entry 2 | entry 3 | first part of entry 4
 //! ```
-//! A key has the number of entries that begin before the piece. So the last piece with at most `n` in its key is the one in
-//! which entry `n` begins, and an entry needs no other address than its position. A piece says where its first entry begins.
+//! A key has the number of entries that begin in the piece or before it. So the first piece with more than `n` in its key is the
+//! one in which entry `n` begins, and an entry needs no other address than its position. That search goes forward, and so reads
+//! only this piece's page. A piece has the position and the offset of the first entry that begins in it.
 //!
 //! The checksum of a record covers its whole value, so each piece has one of its own. That also covers the key, the cluster,
 //! the head and the record's checksum: a piece of an earlier vote for the slot does not pass for one of this vote.
@@ -38,8 +39,8 @@ fn record_seed(cluster: ClusterId, head: &SlotRecord) -> u64 {
     slot_record::checksum(cluster, head.slot, head.ballot, &head.value) ^ head.checksum
 }
 
-fn piece_checksum(seed: u64, (_, entries_before, number): PieceKey, content: &[u8]) -> u64 {
-    xxh3_64_with_seed(content, seed ^ (u64::from(entries_before) << 32 | u64::from(number)))
+fn piece_checksum(seed: u64, (_, entries, number): PieceKey, content: &[u8]) -> u64 {
+    xxh3_64_with_seed(content, seed ^ (u64::from(entries) << 32 | u64::from(number)))
 }
 
 /// A record that is worth splitting.
@@ -87,9 +88,11 @@ pub(crate) fn write(
         let start = pieces as usize * PIECE_BYTES;
         let entries_before = split.entry_offsets.partition_point(|offset| *offset < start);
         let first_entry = split.entry_offsets.get(entries_before).map_or(usize::MAX, |offset| offset - start);
-        let key = (record.slot.0, entries_before as u32, pieces);
+        let entries_through = split.entry_offsets.partition_point(|offset| *offset < start + data.len());
+        let key = (record.slot.0, entries_through as u32, pieces);
         piece.clear();
         piece.extend([0; CHECKSUM_BYTES]);
+        piece.extend((entries_before as u16).to_le_bytes());
         piece.extend((first_entry.min(data.len()) as u16).to_le_bytes());
         piece.extend_from_slice(data);
         let checksum = piece_checksum(seed, key, &piece[CHECKSUM_BYTES..]);
@@ -117,7 +120,7 @@ pub(crate) fn join(
     value.extend_from_slice(&record.value);
     for piece in table.range(keys_of(slot..=slot))? {
         let (key, piece) = piece?;
-        let Some((_, data)) = seed.and_then(|seed| verify(seed, key.value(), piece.value())) else {
+        let Some(Piece { data, .. }) = seed.and_then(|seed| verify(seed, key.value(), piece.value())) else {
             return Ok(damaged_record(slot));
         };
         value.extend_from_slice(data);
@@ -215,36 +218,49 @@ impl<'a> EntryCursor<'a> {
             return Ok(());
         }
         let slot = self.slot.0;
-        let found = self.table.range((slot, 0, 0)..=(slot, position, u32::MAX))?.next_back();
+        let found = self.table.range((slot, position + 1, 0)..=(slot, u32::MAX, u32::MAX))?.next();
         let (key, piece) = found.ok_or_else(|| self.damaged())??;
-        let (first_entry, data) = self.verify(key.value(), piece.value())?;
-        self.buffer.extend_from_slice(data.get(first_entry..).unwrap_or_default());
-        (self.position, self.last_piece) = (key.value().1, Some(key.value()));
+        let Piece { first_position, first_offset, data } = self.verify(key.value(), piece.value())?;
+        self.buffer.extend_from_slice(data.get(first_offset..).unwrap_or_default());
+        (self.position, self.last_piece) = (first_position, Some(key.value()));
         Ok(())
     }
 
     fn read_next_piece(&mut self) -> Result<(), StorageError> {
-        let (slot, entries_before, number) = self.last_piece.ok_or_else(|| self.damaged())?;
-        let found = self.table.range((slot, entries_before, number + 1)..=(slot, u32::MAX, u32::MAX))?.next();
+        let (slot, entries, number) = self.last_piece.ok_or_else(|| self.damaged())?;
+        let found = self.table.range((slot, entries, number + 1)..=(slot, u32::MAX, u32::MAX))?.next();
         let (key, piece) = found.ok_or_else(|| self.damaged())??;
         if key.value().2 != number + 1 {
             return Err(self.damaged());
         }
-        let (_, data) = self.verify(key.value(), piece.value())?;
+        let Piece { data, .. } = self.verify(key.value(), piece.value())?;
         self.buffer.extend_from_slice(data);
         self.last_piece = Some(key.value());
         Ok(())
     }
 
-    /// Returns the offset of the first entry in an intact piece, and its part of the value.
-    fn verify<'p>(&self, key: PieceKey, piece: &'p [u8]) -> Result<(usize, &'p [u8]), StorageError> {
+    fn verify<'p>(&self, key: PieceKey, piece: &'p [u8]) -> Result<Piece<'p>, StorageError> {
         self.seed.and_then(|seed| verify(seed, key, piece)).ok_or_else(|| self.damaged())
     }
 }
 
-fn verify(seed: u64, key: PieceKey, piece: &[u8]) -> Option<(usize, &[u8])> {
+/// An intact piece.
+struct Piece<'a> {
+    /// The position in the batch of the first entry that begins here, and its offset in `data`.
+    first_position: u32,
+    first_offset: usize,
+    /// Its part of the value.
+    data: &'a [u8],
+}
+
+fn verify(seed: u64, key: PieceKey, piece: &[u8]) -> Option<Piece<'_>> {
     let (checksum, content) = piece.split_first_chunk()?;
-    let (first_entry, data) = content.split_first_chunk()?;
-    let is_intact = u64::from_le_bytes(*checksum) == piece_checksum(seed, key, content);
-    is_intact.then_some((u16::from_le_bytes(*first_entry).into(), data))
+    if u64::from_le_bytes(*checksum) != piece_checksum(seed, key, content) {
+        return None;
+    }
+    let (position, rest) = content.split_first_chunk()?;
+    let (offset, data) = rest.split_first_chunk()?;
+    let (first_position, first_offset) =
+        (u16::from_le_bytes(*position).into(), u16::from_le_bytes(*offset).into());
+    Some(Piece { first_position, first_offset, data })
 }
