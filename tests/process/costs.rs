@@ -1,14 +1,13 @@
 //! What ordinary requests cost a member, in counts that do not depend on the machine's speed.
 
 use crate::common::{Cluster, Member, preload, until};
+use crate::streams::groups::connect;
 use std::path::PathBuf;
 use std::time::Duration;
 use synod_proto::v1::append_request::Identity;
-use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{AppendRequest, AppendStreamRequest, NewEntry, OpenSessionRequest, SessionCall};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 
 /// Counts the calls of glibc's allocator in the file `COUNT`.
 const ALLOCATION_COUNTER: &str = r"
@@ -44,10 +43,6 @@ fn allocations(member: &Member) -> u64 {
 fn io_bytes(member: &Member, counter: &str) -> u64 {
     let counters = std::fs::read_to_string(format!("/proc/{}/io", member.process())).unwrap();
     counters.lines().find_map(|line| line.strip_prefix(counter)?.strip_prefix(": ")?.parse().ok()).unwrap()
-}
-
-async fn connect(member: &Member) -> LogClient<Channel> {
-    LogClient::connect(format!("unix://{}", member.socket.display())).await.unwrap()
 }
 
 /// An entry of 100 bytes in one of [`STREAMS`] streams.

@@ -7,7 +7,7 @@ use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::*;
 use tonic::transport::Channel;
 
-pub(super) async fn connect(member: &Member) -> LogClient<Channel> {
+pub(crate) async fn connect(member: &Member) -> LogClient<Channel> {
     LogClient::connect(format!("unix://{}", member.socket.display())).await.unwrap()
 }
 

@@ -7,7 +7,7 @@ mod commands;
 mod conditions;
 mod declarations;
 mod defaults;
-mod groups;
+pub(crate) mod groups;
 mod jobs;
 mod keys;
 mod outside;
