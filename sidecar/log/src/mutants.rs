@@ -117,6 +117,7 @@ bugs! {
     JoinSkipsHandshake = "copy-from-before-the-join-skips-the-handshake",
     UnconfirmedPeerRemembered = "counters-of-an-unconfirmed-peer-remembered",
     HeartbeatCountersIgnored = "counters-in-heartbeats-ignored",
+    RecoveringMemberIgnoresLeader = "diverged-member-recovers-forever",
     VoidByNewest = "batch-voided-by-the-newest-leader-start-only",
     RemovedLeaderStays = "removed-leader-waits-for-its-successor-forever",
     HoldOnlyAtProposer = "hold-checked-only-by-the-proposer",

@@ -2,13 +2,14 @@
 //! agreeing quorum; reference/reliability.md, fault 57.
 
 use super::append;
-use crate::common::lab::{Lab, inject};
+use crate::common::lab::{CLUSTER, Lab, inject, m};
 use std::time::Duration;
 
+use synod_log::membership::Change;
 use synod_log::state_machine::SystemState;
 use synod_paxos::messages::{ChainPoint, Diverged};
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::{Consistency, Input, MemberId, Message, Output, RequestId};
+use synod_paxos::{AdminCommand, Consistency, DurableState, Input, MemberId, Message, Output, RequestId};
 
 /// Bootstrap members that compare chains every four slots. The members in `differing` have a state that does not match
 /// the log.
@@ -17,17 +18,21 @@ fn lab(members: u64, differing: &[u64]) -> Lab {
     (1..3).for_each(|request| lab.input(1, append(request, None, "x")));
     lab.run_heartbeat_intervals(4);
     for n in differing {
-        // A bug or a faulty disk could leave such a state, which was not produced from this log.
         let mut disk = lab.member(*n).disk.clone();
-        let mut state = SystemState::decode(disk.system.clone()).expect("it was written by a member");
-        state.tamper().chain.head ^= 1;
-        disk.system = state.encode();
+        corrupt_chain(&mut disk);
         lab.crash(*n);
         lab.member(*n).disk = disk;
         lab.restart(*n);
         lab.settle();
     }
     lab
+}
+
+/// A bug or a faulty disk could leave such a state, which was not produced from this log.
+fn corrupt_chain(disk: &mut DurableState) {
+    let mut state = SystemState::decode(disk.system.clone()).expect("it was written by a member");
+    state.tamper().chain.head ^= 1;
+    disk.system = state.encode();
 }
 
 fn keep_appending(lab: &mut Lab) {
@@ -109,9 +114,7 @@ fn a_dispute_waits_for_the_missing_voter() {
 fn diverged_member_that_lags_is_quarantined_without_a_quorum_of_its_voters() {
     let mut lab = lab(5, &[]);
     let mut disk = lab.member(5).disk.clone();
-    let mut state = SystemState::decode(disk.system.clone()).unwrap();
-    state.tamper().chain.head ^= 1;
-    disk.system = state.encode();
+    corrupt_chain(&mut disk);
     lab.crash(5);
     keep_appending(&mut lab);
     lab.member(5).disk = disk;
@@ -127,6 +130,71 @@ fn diverged_member_that_lags_is_quarantined_without_a_quorum_of_its_voters() {
     }
     assert!(matches!(lab.status(5).state, MemberState::Quarantined(_)), "{:?}", lab.status(5).state);
     assert_eq!(lab.status(1).role, Role::Leader);
+}
+
+fn change_membership(lab: &mut Lab, change: Change) {
+    let version = |lab: &mut Lab| lab.member(1).node.system().unwrap().configurations().latest().version;
+    let expected_version = version(lab);
+    let operation = [expected_version as u8; 16];
+    lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change });
+    lab.run_heartbeat_intervals(20);
+    assert_eq!(version(lab), expected_version + 1);
+}
+
+fn add_learner(lab: &mut Lab, n: u64) {
+    let digest = lab.member(1).disk.genesis.as_ref().unwrap().digest();
+    lab.start(DurableState::empty(m(n)));
+    lab.admin(n, AdminCommand::Join { cluster: CLUSTER, digest });
+    lab.connect(n);
+    change_membership(lab, Change::AddLearner { member: m(n), name: format!("log-{n}") });
+}
+
+/// Learner 4 has stopped while the voters were 1, 2 and 3. Now they are 1 and 5, so it can complete its handshake only
+/// after it has caught up.
+fn with_voters_replaced_behind_a_learner() -> Lab {
+    let mut lab = lab(3, &[]);
+    add_learner(&mut lab, 4);
+    lab.crash(4);
+    add_learner(&mut lab, 5);
+    change_membership(&mut lab, Change::Promote { member: m(5) });
+    for n in [2, 3] {
+        change_membership(&mut lab, Change::Remove { member: m(n) });
+        lab.crash(n);
+    }
+    lab
+}
+
+#[test]
+fn agreeing_member_that_restarts_becomes_active_after_its_voters_were_replaced() {
+    let mut lab = with_voters_replaced_behind_a_learner();
+    lab.restart(4);
+    lab.run_heartbeat_intervals(60);
+    assert_eq!(lab.status(4).state, MemberState::Active);
+}
+
+/// It cannot catch up, so it never becomes active, and never follows a leader.
+#[test]
+fn diverged_member_that_restarts_is_quarantined_after_its_voters_were_replaced() {
+    let mut lab = with_voters_replaced_behind_a_learner();
+    corrupt_chain(&mut lab.member(4).disk);
+    lab.restart(4);
+
+    // The leader alone proves nothing, since it may be the one that differs.
+    for _ in 0..60 {
+        lab.advance(Duration::from_millis(100));
+        while {
+            lab.running().into_iter().for_each(|n| lab.sync(n));
+            lab.messages.retain(|incoming| (incoming.from, incoming.to) != (m(5), m(4)));
+            lab.deliver(|_| true)
+        } {}
+    }
+    assert_eq!(lab.status(4).state, MemberState::Recovering);
+
+    lab.run_heartbeat_intervals(60);
+    let MemberState::Quarantined(why) = lab.status(4).state else { panic!("{:?}", lab.status(4).state) };
+    assert!(why.contains(MemberState::DIVERGED), "{why}");
+    assert!(lab.member(4).disk.quarantined.is_some());
+    assert_eq!([1, 5].map(|n| lab.status(n).state), [MemberState::Active, MemberState::Active]);
 }
 
 #[test]

@@ -6,7 +6,7 @@
 
 use crate::io::Notice;
 use crate::log::SystemState;
-use crate::messages::{Lineage, Message};
+use crate::messages::{Heartbeat, Lineage, Message};
 use crate::node::Node;
 use crate::node::shared::Shared;
 use crate::status::MemberState;
@@ -20,6 +20,14 @@ pub(crate) struct Forks {
     foreign: BTreeSet<MemberId>,
     /// Peers whose slots did not extend this member's log, since it last learnt any.
     rejected_sources: BTreeSet<MemberId>,
+}
+
+impl Forks {
+    /// Whether the slots of `leader` and of at least one other peer were rejected. That stands in for a quorum, because the
+    /// voters that a lagging member knows may have been replaced since.
+    fn has_rejected_with_witness(&self, leader: MemberId) -> bool {
+        self.rejected_sources.contains(&leader) && self.rejected_sources.len() >= 2
+    }
 }
 
 /// How two logs differ in the slots that both have.
@@ -105,14 +113,25 @@ impl Node {
         }
         self.forks.rejected_sources.insert(source);
         let configuration = self.shared.current_configuration();
-        let rejected = &self.forks.rejected_sources;
-        // The voters that this member knows may have been replaced since. Then it takes the leader and one more witness.
-        let is_leader_rejected = self.election.leader.is_some_and(|leader| rejected.contains(&leader.member));
-        let is_outvoted = configuration.has_quorum(rejected) || (is_leader_rejected && rejected.len() >= 2);
-        if is_outvoted {
+        let differs_from_quorum = configuration.has_quorum(&self.forks.rejected_sources);
+        let differs_from_leader =
+            self.election.leader.is_some_and(|leader| self.forks.has_rejected_with_witness(leader.member));
+        if differs_from_quorum || differs_from_leader {
             self.quarantine_as_diverged(lineage.slot, None);
         }
         false
+    }
+
+    /// Quarantines a member that is not active yet, if it has rejected the slots of the sender of `beat` and of a witness.
+    ///
+    /// Such a member follows no leader, so [`Node::check_source_lineage`] can only count the voters that it knows. If those
+    /// have been replaced, it would wait forever: its handshake needs the new configuration, which it cannot learn.
+    pub(crate) fn check_leader_while_inactive(&mut self, beat: &Heartbeat) {
+        inject!(RecoveringMemberIgnoresLeader, return);
+        // A leader without a quorum may have been replaced, and then counts only as an ordinary source.
+        if beat.has_quorum && self.forks.has_rejected_with_witness(beat.ballot.member) {
+            self.quarantine_as_diverged(self.shared.chosen_through, None);
+        }
     }
 
     /// Whether the snapshot of `source` extends this member's log.

@@ -213,7 +213,8 @@ impl Node {
         self.record_gossiped_counters(from, counters);
         if !self.is_active() {
             self.catch_up.note_source(beat.source);
-            return self.catch_up.note_chosen(from, beat.chosen_through);
+            self.catch_up.note_chosen(from, beat.chosen_through);
+            return self.check_leader_while_inactive(&beat);
         }
         if ballot < self.promised {
             return self.shared.send(from, Nack { ballot, promised: self.promised });
