@@ -69,8 +69,6 @@ type appendOptions struct {
 	table string
 	// position is that of the cached entries on which Decide has decided.
 	position string
-	// size is what the encoded append counts against limits in bytes. The method request sets it.
-	size int
 }
 
 // WithType gives a type to every entry of the append that has none.
@@ -194,7 +192,7 @@ func (c *Client) begin(ctx context.Context, entries []NewEntry, options []Append
 	pending = &Pending{client: c, done: make(chan struct{}), cancel: func() {}}
 	var set appendOptions
 	misuse := applyOptions(&set, options)
-	request, err := set.request(entries)
+	request, err := set.encode(entries)
 	if err = cmp.Or(validContext(ctx), misuse, err); err == nil && ctx.Err() != nil {
 		err = interrupted(ctx)
 	}
@@ -206,7 +204,7 @@ func (c *Client) begin(ctx context.Context, entries []NewEntry, options []Append
 	for _, job := range set.jobs {
 		job.acks.add(pending)
 	}
-	return pending, c.appender.push(ctx, job{caller: pending, request: request, size: set.size})
+	return pending, c.appender.push(ctx, job{caller: pending, request: request})
 }
 
 // beforeEnd is when the member should respond, so that its response arrives before the context ends.

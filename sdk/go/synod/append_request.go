@@ -3,12 +3,11 @@ package synod
 import (
 	"bytes"
 	"cmp"
-	"maps"
 	"slices"
+	"time"
 
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/types/known/durationpb"
-	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"synod.dev/sdk/go/synodpb"
 )
@@ -21,44 +20,54 @@ const (
 	requestBytes   = 3 << 20
 )
 
-// request validates and copies an append. It rejects what might end the stream that all appends share.
-func (a *appendOptions) request(entries []NewEntry) (*synodpb.AppendRequest, *Error) {
-	request := &synodpb.AppendRequest{Fence: a.fence, Table: a.table}
-	if a.key != nil {
-		request.Identity = &synodpb.AppendRequest_Key{Key: &synodpb.IdempotencyKey{Key: []byte(*a.key), MintedAt: a.mintedAt}}
-	} else if a.mintedAt != nil {
+// encodedAppend is a validated append. It never changes, so all attempts share it.
+type encodedAppend struct {
+	// wire is an AppendRequest. If it has no key, each attempt adds its number in the session.
+	wire []byte
+	// size is what the append counts against limits in bytes.
+	size int
+	// guards is the number of fields of its conditions, receipts and cancellations.
+	guards         int
+	hasKey, hasAck bool
+}
+
+// appendEncoder writes an AppendRequest, and counts what has a limit.
+type appendEncoder struct {
+	fieldWriter
+	headers, tags, guards int
+}
+
+// encode validates and encodes an append, which also copies it. It rejects what might end the stream that all appends share.
+func (a *appendOptions) encode(entries []NewEntry) (*encodedAppend, *Error) {
+	if a.key == nil && a.mintedAt != nil {
 		return nil, invalid("WithMintedAt needs WithKey")
 	}
 	if err := a.applyStream(); err != nil {
 		return nil, err
 	}
-	conditions, conditionErr := a.encodeConditions()
-	ack, ackErr := a.encodeAck()
-	lock, lockErr := a.encodeLock()
-	cancel, cancelErr := a.encodeCancel()
-	if err := cmp.Or(conditionErr, ackErr, lockErr, cancelErr); err != nil {
+	// The size is not known yet, so the append is written to a shared buffer, and then copied.
+	buffer := wireBuffers.Get().(*[]byte)
+	defer wireBuffers.Put(buffer)
+	encoder := appendEncoder{fieldWriter: fieldWriter{wire: (*buffer)[:0]}}
+	if err := cmp.Or(encoder.conditions(a), encoder.rareFields(a)); err != nil {
 		return nil, err
 	}
-	request.Conditions, request.Ack, request.Lock, request.Cancel = conditions, ack, lock, cancel
-	headers, tags := 0, 0
-	// One allocation for all entries.
-	copies := make([]synodpb.NewEntry, len(entries))
-	request.Entries = make([]*synodpb.NewEntry, len(entries))
-	for at, entry := range entries {
-		if err := a.copyEntry(&copies[at], entry); err != nil {
+	for at := range entries {
+		if err := encoder.entry(&entries[at], a); err != nil {
 			return nil, err
 		}
-		request.Entries[at] = &copies[at]
-		headers, tags = headers+len(copies[at].Headers), tags+len(copies[at].Tags)
 	}
-	size := proto.Size(request)
-	a.size = size + itemBytes*(len(entries)+headers+tags)
+	size, headers, tags := len(encoder.wire), encoder.headers, encoder.tags
 	if len(entries) > requestEntries || headers > requestHeaders || tags > requestTags || size > requestBytes {
 		return nil, local(ErrTooLarge, "the append has %d entries, %d headers, %d tags and about %d bytes; the limits "+
 			"are %d entries, %d headers, %d tags and 1 MiB: split it into appends, which are not atomic together",
 			len(entries), headers, tags, size, requestEntries, requestHeaders, requestTags).about(ResourceRequest)
 	}
-	return request, nil
+	*buffer = encoder.wire
+	return &encodedAppend{
+		wire: bytes.Clone(encoder.wire), size: size + itemBytes*(len(entries)+headers+tags), guards: encoder.guards,
+		hasKey: a.key != nil, hasAck: a.hasAck || a.hasLease,
+	}, nil
 }
 
 // applyStream expresses the stream and its expected version as a tag and a condition.
@@ -77,24 +86,74 @@ func (a *appendOptions) applyStream() *Error {
 	return validStream(*a.stream)
 }
 
-func (a *appendOptions) encodeConditions() (encoded []*synodpb.Condition, _ *Error) {
-	if len(a.conditions) > 1 {
-		return nil, invalid("an append takes one WithCondition or WithExpectedVersion: pass the others to WithConditions")
+func (e *appendEncoder) conditions(options *appendOptions) *Error {
+	if len(options.conditions) > 1 {
+		return invalid("an append takes one WithCondition or WithExpectedVersion: pass the others to WithConditions")
 	}
-	for _, condition := range slices.Concat(a.conditions, a.further) {
-		query, err := condition.FailIf.encode("FailIf of the condition")
-		if err != nil {
-			return nil, err
+	for _, conditions := range [][]Condition{options.conditions, options.further} {
+		for _, condition := range conditions {
+			if err := condition.FailIf.validate("FailIf of the condition"); err != nil {
+				return err
+			}
+			e.condition(condition, options.position)
 		}
-		wire := &synodpb.Condition{FailIf: query, Position: a.position, RetainedOnly: condition.RetainedOnly}
-		if condition.Exact {
-			wire.Version = new(condition.After)
-		} else {
-			wire.After = condition.After
-		}
-		encoded = append(encoded, wire)
 	}
-	return encoded, nil
+	return nil
+}
+
+func (e *appendEncoder) condition(condition Condition, position string) {
+	start := e.begin(appendConditionsField)
+	e.failIf(condition.FailIf)
+	if condition.Exact {
+		e.explicitVarint(conditionVersionField, condition.After)
+	} else {
+		e.varint(conditionAfterField, condition.After)
+	}
+	e.varint(conditionRetainedOnlyField, protowire.EncodeBool(condition.RetainedOnly))
+	e.text(conditionPositionField, position)
+	e.end(start)
+	e.guards += conditionGuards
+}
+
+func (e *appendEncoder) failIf(query Query) {
+	start := e.begin(conditionFailIfField)
+	// A query without items selects all entries.
+	if !query.all {
+		for _, item := range query.items {
+			itemStart := e.begin(queryItemsField)
+			e.explicitText(itemTypesField, item.Types...)
+			e.explicitText(itemTagsField, item.Tags...)
+			e.explicitText(itemCategoriesField, item.Categories...)
+			e.end(itemStart)
+			e.guards += 1 + len(item.Types) + len(item.Tags) + len(item.Categories)
+		}
+	}
+	e.end(start)
+}
+
+// rareFields writes, with the generated code, the fields that most appends do not have.
+func (e *appendEncoder) rareFields(options *appendOptions) *Error {
+	ack, ackErr := options.encodeAck()
+	lock, lockErr := options.encodeLock()
+	cancel, cancelErr := options.encodeCancel()
+	if err := cmp.Or(ackErr, lockErr, cancelErr); err != nil {
+		return err
+	}
+	if ack == nil && lock == nil && cancel == nil && options.fence == nil && options.table == "" && options.key == nil {
+		return nil
+	}
+	request := &synodpb.AppendRequest{Ack: ack, Lock: lock, Cancel: cancel, Fence: options.fence, Table: options.table}
+	if options.key != nil {
+		key := &synodpb.IdempotencyKey{Key: []byte(*options.key), MintedAt: options.mintedAt}
+		request.Identity = &synodpb.AppendRequest_Key{Key: key}
+	}
+	wire, err := proto.MarshalOptions{}.MarshalAppend(e.wire, request)
+	if err != nil {
+		return invalid("the append cannot be encoded: %v", err)
+	}
+	e.wire = wire
+	e.guards += len(ack.GetReceipts()) + len(cancel.GetIndexes())
+	return nil
 }
 
 func (a *appendOptions) encodeAck() (*synodpb.Acknowledgement, *Error) {
@@ -140,37 +199,63 @@ func (a *appendOptions) encodeCancel() (*synodpb.Cancellation, *Error) {
 	return cancel, validText("the queue of WithCancel", cancel.Queue)
 }
 
-// copyDue gives own the delay or due time of entry, or else that of the options.
-func (a *appendOptions) copyDue(own *synodpb.NewEntry, entry NewEntry) *Error {
+// entry validates and writes an entry, with what the options add to every entry.
+func (e *appendEncoder) entry(entry *NewEntry, options *appendOptions) *Error {
+	eventType := cmp.Or(entry.Type, options.eventType)
+	// Unlike sortedSet, this needs no allocation for a few tags.
+	tags := append(append(make([]string, 0, 8), entry.Tags...), options.tags...)
+	slices.Sort(tags)
+	tags = slices.Compact(tags)
+	e.tags += len(tags)
+
+	start := e.begin(appendEntriesField)
+	e.bytes(entryPayloadField, entry.Payload)
+	headersErr := e.entryHeaders(entry.Headers, options.headers)
+	e.text(entryTypeField, eventType)
+	e.explicitText(entryTagsField, tags...)
+	e.varint(entryTombstoneField, uint64(entry.Tombstone))
+	dueErr := e.due(entry, options)
+	e.end(start)
+	return cmp.Or(validText("the type", eventType), validTerms(nil, tags), dueErr, headersErr)
+}
+
+// entryHeaders writes an entry's own headers, and those of the common ones that have another name.
+func (e *appendEncoder) entryHeaders(own, common map[string]string) (err *Error) {
+	for name, value := range own {
+		err = cmp.Or(err, e.header(name, value))
+	}
+	for name, value := range common {
+		if _, isReplaced := own[name]; !isReplaced {
+			err = cmp.Or(err, e.header(name, value))
+		}
+	}
+	return err
+}
+
+func (e *appendEncoder) header(name, value string) *Error {
+	start := e.begin(entryHeadersField)
+	e.explicitText(mapKeyField, name)
+	e.explicitText(mapValueField, value)
+	e.end(start)
+	e.headers++
+	return cmp.Or(validText("the name of a header", name), validText("the value of a header", value))
+}
+
+// due writes the delay or due time of the entry, or else that of the options.
+func (e *appendEncoder) due(entry *NewEntry, options *appendOptions) *Error {
 	delay, due, hasDue := entry.Delay, entry.DueTime, !entry.DueTime.IsZero()
 	if delay == 0 && !hasDue {
-		if delay, hasDue = a.delay, a.dueTime != nil; hasDue {
-			due = *a.dueTime
+		if delay, hasDue = options.delay, options.dueTime != nil; hasDue {
+			due = *options.dueTime
 		}
 	}
 	switch {
 	case hasDue && delay != 0:
 		return invalid("a delay and a due time exclude each other")
 	case hasDue:
-		own.Due = &synodpb.NewEntry_DueTime{DueTime: timestamppb.New(due)}
+		e.time(entryDueTimeField, due.Unix(), int64(due.Nanosecond()))
 	case delay != 0:
-		own.Due = &synodpb.NewEntry_Delay{Delay: durationpb.New(delay)}
+		e.time(entryDelayField, int64(delay/time.Second), int64(delay%time.Second))
 	}
 	return validDuration("the delay", delay)
-}
-
-// copyEntry makes own a validated copy of entry, with what the options add to every entry.
-func (a *appendOptions) copyEntry(own *synodpb.NewEntry, entry NewEntry) *Error {
-	own.Payload, own.Type, own.Tags = bytes.Clone(entry.Payload), cmp.Or(entry.Type, a.eventType), sortedSet(entry.Tags, a.tags)
-	own.Tombstone = synodpb.Tombstone(entry.Tombstone)
-	if size := len(a.headers) + len(entry.Headers); size > 0 {
-		own.Headers = make(map[string]string, size)
-		maps.Copy(own.Headers, a.headers)
-		maps.Copy(own.Headers, entry.Headers)
-	}
-	err := cmp.Or(validText("the type", own.Type), validTerms(nil, own.Tags), a.copyDue(own, entry))
-	for name, value := range own.Headers {
-		err = cmp.Or(err, validText("the name of a header", name), validText("the value of a header", value))
-	}
-	return err
 }

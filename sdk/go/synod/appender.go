@@ -60,12 +60,12 @@ type appender struct {
 	delays  backoff
 }
 
+// appendStream has the codec of groups: send a groupRequest with SendMsg.
 type appendStream = grpc.BidiStreamingClient[synodpb.AppendStreamRequest, synodpb.AppendStreamResponse]
 
 // attempt is one attempt of an append with a key. The appender's lock guards its fields.
 type attempt struct {
-	request  *synodpb.AppendRequest
-	size     int
+	request  *encodedAppend
 	deadline time.Time
 	done     chan struct{}
 	result   result
@@ -118,7 +118,7 @@ func (a *appender) push(ctx context.Context, job job) (task func()) {
 	}
 	a.started.Do(func() { a.tasks.Go(a.run) })
 	a.appends.Add(1)
-	if job.request.GetKey() != nil {
+	if job.request.hasKey {
 		caller.cancel = a.appends.Done
 		return func() {
 			ctx, cancel := caller.client.bounded(ctx)
@@ -166,7 +166,7 @@ func (a *appender) run() {
 	for a.ctx.Err() == nil {
 		requests, stream, wait := a.advance()
 		for at, request := range requests {
-			if stream.Send(request) != nil {
+			if stream.SendMsg(request) != nil {
 				// The receiver gets the cause. What was not sent can be retried safely.
 				a.unsent(requests[at:])
 				break
@@ -185,7 +185,7 @@ func (a *appender) run() {
 }
 
 // advance starts what has to be started, and returns what can be sent now, or how long to wait if nothing can.
-func (a *appender) advance() ([]*synodpb.AppendStreamRequest, appendStream, time.Duration) {
+func (a *appender) advance() ([]*groupRequest, appendStream, time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
@@ -203,12 +203,12 @@ func (a *appender) advance() ([]*synodpb.AppendStreamRequest, appendStream, time
 	if a.isLingering {
 		return nil, nil, a.lingerUntil.Sub(now)
 	}
-	var requests []*synodpb.AppendStreamRequest
+	var requests []*groupRequest
 	for ready := a.takeReady(now, held); len(ready) > 0; {
 		length := groupLength(ready, now)
 		a.lastID++
 		a.waiting[a.lastID] = ready[:length]
-		requests = append(requests, encodeGroup(a.lastID, ready[:length], now))
+		requests = append(requests, newGroupRequest(a.lastID, ready[:length], now))
 		ready, a.lingerUntil = ready[length:], now.Add(linger)
 	}
 	wait := time.Hour
@@ -232,7 +232,7 @@ func (a *appender) takeReady(now time.Time, isSessionHeld bool) []outgoing {
 			continue
 		}
 		attempt.sent = true
-		ready = append(ready, outgoing{request: attempt.request, size: attempt.size, deadline: attempt.deadline, keyed: attempt})
+		ready = append(ready, outgoing{request: attempt.request, deadline: attempt.deadline, keyed: attempt})
 	}
 	for !isSessionHeld && len(ready) < room {
 		next := a.ordered.take(now)
@@ -247,7 +247,7 @@ func (a *appender) takeReady(now time.Time, isSessionHeld bool) []outgoing {
 // open returns a stream once the member has accepted it for the client's log. Nothing is sent before, so the appends
 // that wait for a rejected stream are certainly not appended.
 func (a *appender) open(ctx context.Context) (appendStream, error) {
-	stream, err := a.log.AppendStream(ctx)
+	stream, err := a.log.AppendStream(ctx, withGroupCodec)
 	if err != nil {
 		return nil, err
 	}
@@ -336,15 +336,15 @@ func (a *appender) deliver(sent outgoing, outcome result) {
 }
 
 // unsent requeues requests that could not be sent.
-func (a *appender) unsent(requests []*synodpb.AppendStreamRequest) {
+func (a *appender) unsent(requests []*groupRequest) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	failure := local(ErrTransport, "the connection broke")
 	for _, request := range requests {
-		for _, unsent := range a.waiting[request.GetRequestId()] {
+		for _, unsent := range a.waiting[request.id] {
 			a.deliver(unsent, result{err: failure})
 		}
-		delete(a.waiting, request.GetRequestId())
+		delete(a.waiting, request.id)
 	}
 }
 
@@ -409,7 +409,7 @@ func (a *appender) byKey(ctx context.Context, job job) (Appended, error) {
 	delays := appendBackoff()
 	var failure *Error
 	for {
-		if attempt := a.enqueue(request, job.size, deadline); attempt != nil {
+		if attempt := a.enqueue(request, deadline); attempt != nil {
 			result := a.await(ctx, attempt)
 			if result.err == nil {
 				job.caller.stored = result.stored
@@ -420,7 +420,7 @@ func (a *appender) byKey(ctx context.Context, job job) (Appended, error) {
 				failure = result.err
 			}
 			if result.left {
-				switch classify(failure, request.Ack != nil) {
+				switch classify(failure, request.hasAck) {
 				case decided, reused:
 					// The log does not record these rejections, so an earlier attempt may still be appended.
 					isOutOfRange := failure.Reason == ErrBeyondTail || failure.Reason == ErrCompacted
@@ -456,14 +456,14 @@ func (a *appender) sleep(ctx context.Context, span time.Duration) bool {
 }
 
 // enqueue queues one attempt. It returns nil if too many bytes are in flight.
-func (a *appender) enqueue(request *synodpb.AppendRequest, size int, deadline time.Time) *attempt {
+func (a *appender) enqueue(request *encodedAppend, deadline time.Time) *attempt {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.freeBytes < size {
+	if a.freeBytes < request.size {
 		return nil
 	}
-	a.freeBytes -= size
-	attempt := &attempt{request: request, size: size, deadline: deadline, done: make(chan struct{})}
+	a.freeBytes -= request.size
+	attempt := &attempt{request: request, deadline: deadline, done: make(chan struct{})}
 	a.keyed = append(a.keyed, attempt)
 	if !a.isLingering {
 		a.signal()
@@ -480,7 +480,7 @@ func (a *appender) await(ctx context.Context, attempt *attempt) result {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.freeBytes += attempt.size
+	a.freeBytes += attempt.request.size
 	select {
 	case <-attempt.done:
 		return attempt.result

@@ -3,6 +3,12 @@ package synod
 import (
 	"time"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding"
+	grpcproto "google.golang.org/grpc/encoding/proto"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/encoding/protowire"
+
 	"synod.dev/sdk/go/synodpb"
 )
 
@@ -13,35 +19,22 @@ const (
 	groupAppends, groupBytes = 256, 256 << 10
 	// Each entry, tag and header counts as itemBytes more, so groupBytes also keeps their numbers within the member's limits.
 	itemBytes = 64
+	// The conditions, receipts and cancellations of a group may have 2,048 fields, so each field counts as guardBytes more.
+	guardBytes = groupBytes / 2_048
+	// conditionGuards is how many fields a condition counts as, without the items of its query.
+	conditionGuards = 4
 	// With eagerGroups in flight, appends wait for the next response, but at most for linger.
 	eagerGroups = 4
 	linger      = time.Millisecond
 )
 
-// guardBytes returns a size for the fields of an append's conditions, receipts and cancellations, of which a group may have 2,048.
-func guardBytes(request *synodpb.AppendRequest) int {
-	fields := len(request.Ack.GetReceipts()) + len(request.Cancel.GetIndexes())
-	for _, condition := range request.Conditions {
-		fields += conditionFields(condition)
-	}
-	return fields * (groupBytes / 2_048)
-}
-
-func conditionFields(condition *synodpb.Condition) int {
-	fields := 4
-	for _, item := range condition.FailIf.GetItems() {
-		fields += 1 + len(item.Types) + len(item.Tags) + len(item.Categories)
-	}
-	return fields
-}
-
 // outgoing is one attempt of an append: with a sequence number of the session, or else with a key.
 type outgoing struct {
-	request  *synodpb.AppendRequest
-	size     int
+	request  *encodedAppend
 	deadline time.Time
-	sequence uint64
-	keyed    *attempt
+	// These are the fields of a SessionCall. They are 0 if the append has a key.
+	session, sequence, acknowledged uint64
+	keyed                           *attempt
 }
 
 // groupLength returns how many of the first appends can share a message: at least one.
@@ -50,7 +43,7 @@ func groupLength(appends []outgoing, now time.Time) int {
 	first := appends[0]
 	size, tolerance := 0, first.deadline.Sub(now)/16
 	for at, next := range appends {
-		size += next.size + guardBytes(next.request)
+		size += next.request.size + next.request.guards*guardBytes
 		if at == groupAppends || size > groupBytes || next.deadline.Sub(first.deadline).Abs() > tolerance {
 			return max(at, 1)
 		}
@@ -58,13 +51,56 @@ func groupLength(appends []outgoing, now time.Time) int {
 	return len(appends)
 }
 
-func encodeGroup(id uint64, group []outgoing, now time.Time) *synodpb.AppendStreamRequest {
-	left := group[0].deadline.Sub(now)
-	requests := make([]*synodpb.AppendRequest, len(group))
-	for at, member := range group {
-		requests[at], left = member.request, min(left, member.deadline.Sub(now))
+// groupRequest is an AppendStreamRequest whose appends are already encoded. It never changes, so it is sent without the lock.
+type groupRequest struct {
+	id      uint64
+	timeout time.Duration
+	appends []outgoing
+}
+
+func newGroupRequest(id uint64, appends []outgoing, now time.Time) *groupRequest {
+	timeout := appends[0].deadline.Sub(now)
+	for _, next := range appends {
+		timeout = min(timeout, next.deadline.Sub(now))
 	}
-	return &synodpb.AppendStreamRequest{RequestId: id, TimeoutMs: uint32(min(max(left.Milliseconds(), 1), 1<<31)), Appends: requests}
+	return &groupRequest{id: id, timeout: timeout, appends: appends}
+}
+
+// encode concatenates the appends. The fields of a message may come in any order, so a SessionCall just follows its append.
+func (g *groupRequest) encode() []byte {
+	// This is enough for the group's own fields, and for those around an append.
+	const overhead = 40
+	size := overhead
+	for _, next := range g.appends {
+		size += len(next.request.wire) + overhead
+	}
+	writer := fieldWriter{wire: make([]byte, 0, size)}
+	writer.varint(groupIDField, g.id)
+	writer.varint(groupTimeoutField, uint64(min(max(g.timeout.Milliseconds(), 1), 1<<31)))
+	call := fieldWriter{wire: make([]byte, 0, overhead)}
+	for _, next := range g.appends {
+		call.wire = call.wire[:0]
+		if !next.request.hasKey {
+			start := call.begin(appendSessionField)
+			call.varint(callSessionField, next.session)
+			call.varint(callSequenceField, next.sequence)
+			call.varint(callAcknowledgedField, next.acknowledged)
+			call.end(start)
+		}
+		writer.key(groupAppendsField, protowire.BytesType)
+		writer.wire = protowire.AppendVarint(writer.wire, uint64(len(next.request.wire)+len(call.wire)))
+		writer.wire = append(append(writer.wire, next.request.wire...), call.wire...)
+	}
+	return writer.wire
+}
+
+// withGroupCodec is the option of a stream whose requests are of the type groupRequest.
+var withGroupCodec = grpc.ForceCodecV2(groupCodec{encoding.GetCodecV2(grpcproto.Name)})
+
+type groupCodec struct{ encoding.CodecV2 }
+
+func (groupCodec) Marshal(request any) (mem.BufferSlice, error) {
+	return mem.BufferSlice{mem.SliceBuffer(request.(*groupRequest).encode())}, nil
 }
 
 // resultAt returns the outcome of one of the count appends of a message.

@@ -21,7 +21,7 @@ func connectedAppender() *appender {
 func (a *appender) queue(count, size int, timeout time.Duration) {
 	for range count {
 		caller := &Pending{client: &Client{}, done: make(chan struct{}), cancel: func() {}, deadline: time.Now().Add(timeout)}
-		a.ordered.waiting = append(a.ordered.waiting, job{caller: caller, request: &synodpb.AppendRequest{}, size: size})
+		a.ordered.waiting = append(a.ordered.waiting, job{caller: caller, request: &encodedAppend{size: size}})
 	}
 }
 
@@ -31,7 +31,7 @@ func (a *appender) expectGroups(t *testing.T, want ...int) {
 	var got []int
 	requests, _, _ := a.advance()
 	for _, request := range requests {
-		got = append(got, len(request.Appends))
+		got = append(got, len(request.appends))
 	}
 	if !slices.Equal(got, want) {
 		t.Fatalf("groups of %v, want %v", got, want)
@@ -41,7 +41,7 @@ func (a *appender) expectGroups(t *testing.T, want ...int) {
 func TestAppendsThatWaitShareAMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		appender := connectedAppender()
-		appender.enqueue(&synodpb.AppendRequest{}, 1, time.Now().Add(time.Minute))
+		appender.enqueue(&encodedAppend{size: 1}, time.Now().Add(time.Minute))
 		appender.queue(groupAppends+2, 1, time.Minute)
 		appender.queue(3, groupBytes/2, time.Second)
 		appender.expectGroups(t, groupAppends, 3, 2, 1)

@@ -8,8 +8,6 @@ import (
 	"strconv"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"synod.dev/sdk/go/synodpb"
 )
 
@@ -63,8 +61,7 @@ type numbered struct {
 type job struct {
 	// caller is nil once an append that has a number has ended.
 	caller  *Pending
-	request *synodpb.AppendRequest
-	size    int
+	request *encodedAppend
 }
 
 // next is what to do after a response.
@@ -134,24 +131,25 @@ func (o *ordered) notOpened(err *Error) bool {
 func (o *ordered) complete(slot *numbered, appended Appended, err error) {
 	if slot.caller != nil {
 		slot.caller.finish(appended, err)
-		o.bytes -= slot.size
+		o.bytes -= slot.request.size
 		slot.job = job{}
 	}
 }
 
+// filler uses the number of an append that has ended. The log always rejects it.
+var filler = func() *encodedAppend {
+	var encoder appendEncoder
+	encoder.condition(Condition{FailIf: AllEntries(), After: math.MaxUint64}, "")
+	encoder.end(encoder.begin(appendEntriesField))
+	return &encodedAppend{wire: encoder.wire, size: itemBytes, guards: encoder.guards}
+}()
+
 // attempt returns the slot's next attempt, without the identity.
 func (n *numbered) attempt(now time.Time) outgoing {
 	if n.caller == nil {
-		never := &synodpb.Condition{FailIf: &synodpb.Query{}, After: math.MaxUint64}
-		filler := &synodpb.AppendRequest{Entries: []*synodpb.NewEntry{{}}, Conditions: []*synodpb.Condition{never}}
-		return outgoing{request: filler, size: itemBytes, deadline: now.Add(fillerTimeout)}
+		return outgoing{request: filler, deadline: now.Add(fillerTimeout)}
 	}
-	request := n.request
-	if request.Identity != nil {
-		// gRPC may still use the message of the earlier attempt.
-		request = proto.CloneOf(request)
-	}
-	return outgoing{request: request, size: n.size, deadline: n.caller.deadline}
+	return outgoing{request: n.request, deadline: n.caller.deadline}
 }
 
 // take returns what can be sent now, the oldest first, or else zero. It is then in flight until its response or a disconnect.
@@ -178,8 +176,7 @@ func (o *ordered) take(now time.Time) outgoing {
 	o.sendFrom = sequence + 1
 	o.flights++
 	next := slot.attempt(now)
-	identity := &synodpb.SessionCall{Session: o.session, Sequence: sequence, Acknowledged: slot.acknowledged}
-	next.sequence, next.request.Identity = sequence, &synodpb.AppendRequest_Session{Session: identity}
+	next.session, next.sequence, next.acknowledged = o.session, sequence, slot.acknowledged
 	return next
 }
 
@@ -205,13 +202,13 @@ func (o *ordered) number(now time.Time) bool {
 			next.caller.finish(Appended{}, o.notSent(context.DeadlineExceeded))
 		}
 		isWanted := !next.caller.ended()
-		if isWanted && o.bytes > 0 && o.bytes+next.size > inFlightBytes {
+		if isWanted && o.bytes > 0 && o.bytes+next.request.size > inFlightBytes {
 			return false
 		}
 		o.waiting[0] = job{}
 		o.waiting = o.waiting[1:]
 		if isWanted {
-			o.bytes += next.size
+			o.bytes += next.request.size
 			next.caller.sequence = o.first + uint64(len(o.slots))
 			o.slots = append(o.slots, &numbered{job: next})
 			return true
@@ -251,7 +248,7 @@ func (o *ordered) failed(sequence uint64, err *Error, left bool, now time.Time) 
 	slot.stage = unsent
 	isRejected := false
 	if left {
-		switch classify(err, slot.request.GetAck() != nil) {
+		switch classify(err, slot.caller != nil && slot.request.hasAck) {
 		case decided, reused:
 			return o.settle(slot, Appended{}, err.with(ErrNotAppended))
 		case forgotten:
@@ -383,7 +380,7 @@ func (o *ordered) requeue() {
 	var again []job
 	for _, slot := range o.slots {
 		if slot.caller != nil {
-			o.bytes -= slot.size
+			o.bytes -= slot.request.size
 			slot.caller.sequence = 0
 			again = append(again, slot.job)
 		}

@@ -139,9 +139,13 @@ func newWorld(t *testing.T) *world {
 // call appends with a deadline so far from now.
 func (w *world) call(span time.Duration) {
 	caller := &Pending{client: w.client, done: make(chan struct{}), cancel: func() {}, deadline: w.now.Add(span)}
-	payload := []byte(fmt.Sprint("call ", len(w.callers)))
+	payload := fmt.Sprint("call ", len(w.callers))
 	w.callers = append(w.callers, caller)
-	w.ordered.waiting = append(w.ordered.waiting, job{caller: caller, request: &synodpb.AppendRequest{Entries: []*synodpb.NewEntry{{Payload: payload}}}, size: 1})
+	w.ordered.waiting = append(w.ordered.waiting, job{caller: caller, request: w.encode(payload)})
+}
+
+func (w *world) encode(payload string) *encodedAppend {
+	return mustEncode(w.t, []NewEntry{{Payload: []byte(payload)}})
 }
 
 func (w *world) send() {
@@ -152,10 +156,11 @@ func (w *world) send() {
 	}
 	for {
 		next := w.ordered.take(w.now)
-		sequence, request, deadline := next.sequence, next.request, next.deadline
-		if request == nil {
+		if next.request == nil {
 			return
 		}
+		sequence, deadline := next.sequence, next.deadline
+		request := decodeGroup(w.t, newGroupRequest(1, []outgoing{next}, w.now)).Appends[0]
 		if !deadline.After(w.now) {
 			w.t.Errorf("number %d was sent after its deadline", sequence)
 		}
@@ -225,7 +230,7 @@ func (w *world) act(random *rand.Rand) {
 	case action < 4:
 		w.call(time.Duration(1+random.IntN(400)) * time.Millisecond)
 		if random.IntN(8) == 0 {
-			w.ordered.waiting[len(w.ordered.waiting)-1].request.Entries[0].Payload = []byte(oversized)
+			w.ordered.waiting[len(w.ordered.waiting)-1].request = w.encode(oversized)
 		}
 	case action < 8:
 		w.send()
@@ -399,7 +404,7 @@ func TestAppendsThatAreGivenUpAreForgotten(t *testing.T) {
 	ordered := newOrdered()
 	submit := func() *Pending {
 		caller := &Pending{client: &Client{}, done: make(chan struct{}), cancel: func() {}}
-		ordered.waiting = append(ordered.waiting, job{caller: caller, size: 1})
+		ordered.waiting = append(ordered.waiting, job{caller: caller})
 		return caller
 	}
 	first := submit()
@@ -416,7 +421,7 @@ func TestARejectedAppendFailsAlone(t *testing.T) {
 	for range 6 {
 		world.call(time.Second)
 	}
-	world.ordered.waiting[1].request.Entries[0].Payload = []byte(oversized)
+	world.ordered.waiting[1].request = world.encode(oversized)
 	world.heal()
 	world.check()
 	for at, caller := range world.callers {
@@ -468,8 +473,8 @@ func TestNothingIsSentAfterItsDeadline(t *testing.T) {
 func TestNoKeyedAttemptIsSentAfterItsDeadline(t *testing.T) {
 	appender := newAppender(nil)
 	appender.stream = &grpc.GenericClientStream[synodpb.AppendStreamRequest, synodpb.AppendStreamResponse]{}
-	late := appender.enqueue(&synodpb.AppendRequest{}, 1, time.Now())
-	timely := appender.enqueue(&synodpb.AppendRequest{}, 1, time.Now().Add(time.Hour))
+	late := appender.enqueue(&encodedAppend{size: 1}, time.Now())
+	timely := appender.enqueue(&encodedAppend{size: 1}, time.Now().Add(time.Hour))
 	if requests, _, _ := appender.advance(); len(requests) != 1 || late.sent || !timely.sent {
 		t.Errorf("%d requests were sent", len(requests))
 	}

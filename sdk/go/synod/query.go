@@ -97,8 +97,10 @@ func sortedSet(lists ...[]string) []string {
 }
 
 func validTerms(types, tags []string) (err *Error) {
-	for _, text := range slices.Concat(types, tags) {
-		err = cmp.Or(err, validText("a type or tag", text))
+	for _, texts := range [][]string{types, tags} {
+		for _, text := range texts {
+			err = cmp.Or(err, validText("a type or tag", text))
+		}
 	}
 	return err
 }
@@ -127,28 +129,40 @@ func (item QueryItem) validate() *Error {
 	return cmp.Or(validTerms(item.Types, item.Tags), validTerms(nil, item.Categories))
 }
 
-// encode validates the query, which is the argument of this name.
-func (q Query) encode(name string) (*synodpb.Query, *Error) {
+// validate checks the query, which is the argument of this name.
+func (q Query) validate(name string) *Error {
 	if q.isZero() {
-		return nil, invalid("%s has no items: AllEntries selects every entry", name)
+		return invalid("%s has no items: AllEntries selects every entry", name)
 	}
-	wire, terms := &synodpb.Query{}, 0
+	terms := 0
 	for _, item := range q.items {
 		if err := item.validate(); err != nil {
-			return nil, err
+			return err
 		}
 		names := len(item.Types) + len(item.Tags) + len(item.Categories)
 		if names == 0 {
-			return nil, invalid("an item of %s has no type, tag or category: AllEntries selects every entry", name)
+			return invalid("an item of %s has no type, tag or category: AllEntries selects every entry", name)
 		}
 		terms += names
-		if !q.all {
-			wire.Items = append(wire.Items, &synodpb.QueryItem{Types: item.Types, Tags: item.Tags, Categories: item.Categories})
-		}
 	}
 	if len(q.items) > queryItems || terms > queryTerms {
-		return nil, invalid("%s has %d items with %d types and tags; the limits are %d and %d",
+		return invalid("%s has %d items with %d types and tags; the limits are %d and %d",
 			name, len(q.items), terms, queryItems, queryTerms)
+	}
+	return nil
+}
+
+// encode validates the query, which is the argument of this name.
+func (q Query) encode(name string) (*synodpb.Query, *Error) {
+	if err := q.validate(name); err != nil {
+		return nil, err
+	}
+	wire := &synodpb.Query{}
+	if q.all {
+		return wire, nil
+	}
+	for _, item := range q.items {
+		wire.Items = append(wire.Items, &synodpb.QueryItem{Types: item.Types, Tags: item.Tags, Categories: item.Categories})
 	}
 	return wire, nil
 }

@@ -5,6 +5,8 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"synod.dev/sdk/go/synodpb"
 )
 
@@ -66,15 +68,29 @@ func scheduleInfoOf(wire *synodpb.Schedule) ScheduleInfo {
 	}
 }
 
+// scheduleEntry validates and converts an entry by encoding it as an append does, so that both have the same rules.
+func scheduleEntry(entry NewEntry) (*synodpb.NewEntry, *Error) {
+	var encoder appendEncoder
+	if err := encoder.entry(&entry, &appendOptions{}); err != nil {
+		return nil, err
+	}
+	var request synodpb.AppendRequest
+	if err := proto.Unmarshal(encoder.wire, &request); err != nil {
+		return nil, invalid("the entry cannot be encoded: %v", err)
+	}
+	return request.Entries[0], nil
+}
+
 // Put creates or replaces the schedule, and reports whether this request created it. An invalid expression or time zone
 // fails with [ErrInvalid].
 func (s *Schedule) Put(ctx context.Context, config ScheduleConfig) (created bool, err error) {
+	entry, entryErr := scheduleEntry(config.Entry)
 	wire := &synodpb.ScheduleConfig{
-		Cron: config.Cron, TimeZone: config.TimeZone, Missed: synodpb.MissedTicks(config.Missed), Entry: &synodpb.NewEntry{},
+		Cron: config.Cron, TimeZone: config.TimeZone, Missed: synodpb.MissedTicks(config.Missed), Entry: entry,
 		SkipIfUnfinishedIn: config.SkipIfUnfinishedIn,
 	}
 	misuse := cmp.Or(s.validate(), validText("Cron", config.Cron), validText("TimeZone", config.TimeZone),
-		new(appendOptions).copyEntry(wire.Entry, config.Entry), validText("SkipIfUnfinishedIn", config.SkipIfUnfinishedIn))
+		entryErr, validText("SkipIfUnfinishedIn", config.SkipIfUnfinishedIn))
 	response, err := retryIfValid(ctx, s.client, misuse, s.client.schedules.PutSchedule, &synodpb.PutScheduleRequest{Name: s.name, Config: wire})
 	return response.GetCreated(), err
 }
