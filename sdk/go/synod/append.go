@@ -223,6 +223,8 @@ type Pending struct {
 	cancel   context.CancelFunc
 	// deadline is when the member should respond. No attempt is sent later.
 	deadline time.Time
+	// expiry is when the client's timeout passes, if the context has no deadline. The appender's lock guards it.
+	expiry time.Time
 	// sequence is its number in the session, 0 while it has none. The appender's lock guards it.
 	sequence uint64
 	// isRetrieved: Wait has returned the outcome.

@@ -2,6 +2,7 @@ package synod
 
 import (
 	"cmp"
+	"container/list"
 	"context"
 	"io"
 	"sync"
@@ -40,6 +41,8 @@ type appender struct {
 
 	mu      sync.Mutex
 	ordered ordered
+	// timeouts are those of the appends in ordered whose contexts have no deadline.
+	timeouts timeouts
 	// keyed are appends with keys that wait to be sent.
 	keyed []*attempt
 	// freeBytes is what appends with keys may still have in flight.
@@ -89,10 +92,12 @@ func (a *attempt) end(result result) {
 
 func newAppender(log synodpb.LogClient) *appender {
 	ctx, stop := context.WithCancel(context.Background())
-	return &appender{
+	a := &appender{
 		log: log, wake: make(chan struct{}, 1), ctx: ctx, stop: stop,
 		ordered: newOrdered(), freeBytes: keyedBytes, waiting: map[uint64][]outgoing{}, delays: appendBackoff(),
 	}
+	a.timeouts.onExpiry = a.expire
+	return a
 }
 
 func appendBackoff() backoff {
@@ -137,26 +142,36 @@ func (a *appender) push(ctx context.Context, job job) (task func()) {
 // watch fails an append when its context ends, or else after the client's timeout. A derived context would cost more
 // than the rest of a small append.
 func (a *appender) watch(ctx context.Context, caller *Pending) {
-	giveUp := func() {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.ordered.giveUp(caller, cmp.Or(ctx.Err(), context.DeadlineExceeded))
-		a.signal()
-	}
-	var timer *time.Timer
+	var timeout *list.Element
 	if _, ok := ctx.Deadline(); !ok {
-		timer = time.AfterFunc(caller.client.timeout, giveUp)
+		timeout = a.timeouts.add(caller)
 	}
 	stop := func() bool { return false }
 	if ctx.Done() != nil {
-		stop = context.AfterFunc(ctx, giveUp)
+		stop = context.AfterFunc(ctx, func() {
+			a.mu.Lock()
+			defer a.mu.Unlock()
+			a.ordered.giveUp(caller, ctx.Err())
+			a.signal()
+		})
 	}
+	// Only ordered finishes this append, so the lock is held.
 	caller.cancel = func() {
-		if stop(); timer != nil {
-			timer.Stop()
+		if stop(); timeout != nil {
+			a.timeouts.remove(timeout)
 		}
 		a.appends.Done()
 	}
+}
+
+// expire fails the appends whose timeouts have passed. The sender cannot do that, because flow control may block it.
+func (a *appender) expire() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, caller := range a.timeouts.takeExpired() {
+		a.ordered.giveUp(caller, context.DeadlineExceeded)
+	}
+	a.signal()
 }
 
 // run sends until the client is closed.
@@ -505,6 +520,7 @@ func (a *appender) close(timeout time.Duration) {
 		defer a.mu.Unlock()
 		session = a.ordered.session
 		a.ordered.abandon(closed())
+		a.timeouts.stop()
 		a.stop()
 	})
 	timer := time.AfterFunc(timeout, abandon)
