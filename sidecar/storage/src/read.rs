@@ -346,7 +346,8 @@ impl LogReader {
         let mut reader = IndexReader::new(layout(&self.layout))?;
         let (mut found, mut total) = (Vec::new(), 0);
         let mut next = from;
-        while next <= through {
+        // A full page must not read another slot only to discard it.
+        while next <= through && (found.is_empty() || (found.len() < entries && total < bytes)) {
             let read = reader
                 .locate_extent(next)
                 .and_then(|extent| Ok((reader.read_added_entries(&extent)?, extent)));

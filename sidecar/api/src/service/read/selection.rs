@@ -347,7 +347,11 @@ impl Selection {
 
     /// As [`Selection::messages`], but usually as one [placeholder](codec::encoded_page), which saves the allocations of each entry.
     pub(super) fn encoded(&self, entries: Vec<(Index, LogEntry)>) -> Vec<v1::Entry> {
-        if self.grant.is_some() || entries.is_empty() {
+        // A copy of large payloads costs more than their messages, and doubles the memory of the page.
+        const LARGE_PAYLOAD_BYTES: usize = 16 << 10;
+        let payload_bytes: usize = entries.iter().map(|(_, logged)| logged.entry.payload.len()).sum();
+        if self.grant.is_some() || entries.is_empty() || payload_bytes >= entries.len() * LARGE_PAYLOAD_BYTES
+        {
             return self.messages(entries);
         }
         vec![codec::encoded_page(encode_page(entries))]
