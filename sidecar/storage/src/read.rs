@@ -49,8 +49,9 @@ impl IndexReader {
         let CurrentSegment { number, db } = layout.current.clone();
         let transaction = db.begin_read()?;
         let cluster = with_file_name(&*layout.files, number, cluster(&transaction))?;
-        // The newest segment grows, so it may contain any slot.
-        let summary = Summary { number, slots: Span::ALL, extents: Span::ALL, ..Summary::default() };
+        // The newest segment grows, so it may contain any later slot.
+        let slots = Span { first: db.file_state().lowest_slot(), ..Span::ALL };
+        let summary = Summary { number, slots, extents: Span::ALL, ..Summary::default() };
         let newest = tables(summary, db, &transaction, cluster)?;
         Ok(IndexReader { open: vec![newest], layout, cluster })
     }
@@ -124,7 +125,12 @@ impl IndexReader {
         slot: Slot,
         read: impl Fn(&RecordTable) -> Result<Option<T>, StorageError>,
     ) -> Result<Option<T>, StorageError> {
-        let read = |tables: &Tables| match read(&tables.records)? {
+        // A lookup of an earlier slot would read the segment's first page, which can have a record of a MiB.
+        let lookup = |tables: &Tables| match slot.0 < tables.summary.slots.first {
+            true => Ok(None),
+            false => read(&tables.records),
+        };
+        let read = |tables: &Tables| match lookup(tables)? {
             // The lost record may have replaced the one in an older segment.
             None if tables.db.is_damaged() => Err(StorageError::DamagedRecord { slot }),
             found => Ok(found),

@@ -327,6 +327,7 @@ impl Storage for RedbStorage {
             transaction.abort()?;
             return Err(StorageError::damaged("the newest segment", "a block could not be read for a write"));
         }
+        next.as_ref().unwrap_or(&self.current).file_state.set_lowest_slot(manifest.summary.slots.first);
         transaction.commit().map_err(|error| match StorageError::from(error) {
             StorageError::Database(redb::Error::Io(error)) => {
                 explain_io_error(layout(&self.layout).files.path(), error)

@@ -148,9 +148,21 @@ pub(crate) struct FileState {
     read_failed: AtomicBool,
     /// Whether a failed read was reported to redb. It does not close the file cleanly then.
     read_error_reported: AtomicBool,
+    /// No record of the segment has a lower slot. It is 0 until the first commit with a record.
+    lowest_slot: AtomicU64,
 }
 
 impl FileState {
+    /// A lower bound of the slots in every transaction that was begun before this call.
+    pub(crate) fn lowest_slot(&self) -> u64 {
+        self.lowest_slot.load(Ordering::Acquire)
+    }
+
+    /// Must precede the commit that adds this slot. Otherwise a reader could miss its record, and find an earlier vote.
+    pub(crate) fn set_lowest_slot(&self, slot: u64) {
+        self.lowest_slot.store(slot, Ordering::Release);
+    }
+
     /// How far the database has written into the file, in bytes. redb doubles the file when it is full, and
     /// the unused rest takes no space.
     pub(crate) fn bytes(&self) -> u64 {

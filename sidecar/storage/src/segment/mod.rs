@@ -71,7 +71,7 @@ impl Db {
         }
     }
 
-    fn file_state(&self) -> &FileState {
+    pub(crate) fn file_state(&self) -> &FileState {
         let (Db::Writable(_, file_state) | Db::ReadOnly(_, file_state)) = self;
         file_state
     }
