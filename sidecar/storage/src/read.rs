@@ -176,7 +176,12 @@ impl IndexReader {
                 return Err(StorageError::DamagedRecord { slot });
             }
             let (mut found, mut total) = (Vec::new(), 0);
-            for position in indexes.iter().map_while(|index| extent.position_of(*index)) {
+            let mut positions = indexes.iter().map_while(|index| extent.position_of(*index)).peekable();
+            while let Some(position) = positions.next() {
+                if positions.peek().is_none() {
+                    found.push(cursor.read_last(position)?);
+                    break;
+                }
                 let logged = cursor.read(position)?;
                 total += logged.entry.size();
                 found.push(logged);

@@ -136,7 +136,7 @@ pub(crate) struct EntryCursor<'a> {
     head: BatchHead,
     /// The seed of the pieces' checksums; `None` if the record has no pieces, so that all its entries are in the buffer.
     seed: Option<u64>,
-    /// Verified bytes, from the beginning of the entry at `position` to the end of `last_piece`.
+    /// Verified bytes, from the beginning of the entry at `position` to the end of `last_piece`, or of the last read.
     buffer: BytesMut,
     position: u32,
     last_piece: Option<PieceKey>,
@@ -171,8 +171,17 @@ impl<'a> EntryCursor<'a> {
 
     /// Returns the entry at this position of the batch, in a buffer of its own.
     pub(crate) fn read(&mut self, position: u32) -> Result<LogEntry, StorageError> {
+        self.read_entry(position, false)
+    }
+
+    /// As [`EntryCursor::read`], without a copy of the entries after it. A load needs one entry of most slots.
+    pub(crate) fn read_last(mut self, position: u32) -> Result<LogEntry, StorageError> {
+        self.read_entry(position, true)
+    }
+
+    fn read_entry(&mut self, position: u32, is_last: bool) -> Result<LogEntry, StorageError> {
         if !self.skip_to(position) {
-            self.seek(position)?;
+            self.seek(position, is_last)?;
             if !self.skip_to(position) {
                 return Err(self.damaged());
             }
@@ -195,7 +204,7 @@ impl<'a> EntryCursor<'a> {
 
     /// The size of the first entry in the buffer, if all of it is there.
     fn buffered_entry_bytes(&self) -> Option<usize> {
-        EntryList::entry_bytes(&self.buffer).filter(|length| *length <= self.buffer.len())
+        whole_entry_bytes(&self.buffer)
     }
 
     /// Advances within the buffer, and returns whether that has reached the position.
@@ -209,20 +218,23 @@ impl<'a> EntryCursor<'a> {
         self.position == position
     }
 
-    /// Fills the buffer from the first entry of the piece in which the entry at `position` begins.
-    fn seek(&mut self, position: u32) -> Result<(), StorageError> {
+    /// Fills the buffer from the entry at `position` to the end of the piece in which it begins, or to its own end if it `is_last`.
+    fn seek(&mut self, position: u32, is_last: bool) -> Result<(), StorageError> {
         self.buffer.clear();
         if self.seed.is_none() {
-            self.buffer.extend_from_slice(&self.inline);
-            self.position = 0;
+            let (at, data) = find_entry(&self.inline, 0, position, is_last);
+            self.buffer.extend_from_slice(data);
+            self.position = at;
             return Ok(());
         }
         let slot = self.slot.0;
         let found = self.table.range((slot, position + 1, 0)..=(slot, u32::MAX, u32::MAX))?.next();
         let (key, piece) = found.ok_or_else(|| self.damaged())??;
         let Piece { first_position, first_offset, data } = self.verify(key.value(), piece.value())?;
-        self.buffer.extend_from_slice(data.get(first_offset..).unwrap_or_default());
-        (self.position, self.last_piece) = (first_position, Some(key.value()));
+        let (at, data) =
+            find_entry(data.get(first_offset..).unwrap_or_default(), first_position, position, is_last);
+        self.buffer.extend_from_slice(data);
+        (self.position, self.last_piece) = (at, Some(key.value()));
         Ok(())
     }
 
@@ -242,6 +254,23 @@ impl<'a> EntryCursor<'a> {
     fn verify<'p>(&self, key: PieceKey, piece: &'p [u8]) -> Result<Piece<'p>, StorageError> {
         self.seed.and_then(|seed| verify(seed, key, piece)).ok_or_else(|| self.damaged())
     }
+}
+
+/// The size of the entry with which `data` begin, if all of it is there.
+fn whole_entry_bytes(data: &[u8]) -> Option<usize> {
+    EntryList::entry_bytes(data).filter(|length| *length <= data.len())
+}
+
+/// Skips whole entries of `data`, which begin with the one at `position`, up to the `wanted` one. Returns the position reached and
+/// the bytes from there on; if that entry `is_last` and whole, only its own.
+fn find_entry(mut data: &[u8], mut position: u32, wanted: u32, is_last: bool) -> (u32, &[u8]) {
+    while let Some(length) = whole_entry_bytes(data) {
+        if position >= wanted {
+            return (position, if is_last { &data[..length] } else { data });
+        }
+        (data, position) = (&data[length..], position + 1);
+    }
+    (position, data)
 }
 
 /// An intact piece.

@@ -104,7 +104,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Reads the ranges at the last applied index. Pages from the stream cache have placeholders for their entries.
+    /// Reads the ranges at the last applied index. Most pages have a placeholder for their entries.
     pub(crate) async fn read(
         handle: &Handle,
         remote: Option<&Remote>,
@@ -268,7 +268,7 @@ impl Batch {
             loads::fill(&self.view, tag, &selected, self.last);
         }
         let state_token = stream.map_or(0, |tag| loads::state_token(&self.view, tag, &selected));
-        let entries = selection.messages(selected);
+        let entries = selection.encoded(selected);
         self.bytes += entries.iter().map(memory_size).sum::<usize>();
         let more = page.through < self.last;
         let end = match state {
