@@ -215,7 +215,12 @@ fn unusable_directory_is_rejected_with_a_hint() {
 #[ignore = "suite: process"]
 fn every_segment_is_checked_and_damage_is_named() {
     let dir = create_data_dir(&[]);
-    let options = Options { max_segment_bytes: 8 << 10, min_segment_bytes: 4 << 10, background: false };
+    let options = Options {
+        max_segment_bytes: 8 << 10,
+        min_segment_bytes: 4 << 10,
+        background: false,
+        ..Options::DEFAULT
+    };
     let mut opened = open_with(dir.path(), None, options).unwrap();
     for slot in 4..=40 {
         let written = opened.state.written;

@@ -17,8 +17,12 @@ use synod_sim::medium::{Disk, Image, Operation, PageCache};
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
 /// Options with which a new segment begins every few commits.
-const SMALL_SEGMENTS: Options =
-    Options { max_segment_bytes: 16 << 10, min_segment_bytes: 2 << 10, background: false };
+const SMALL_SEGMENTS: Options = Options {
+    max_segment_bytes: 16 << 10,
+    min_segment_bytes: 2 << 10,
+    background: false,
+    ..Options::DEFAULT
+};
 
 fn open(disk: &Disk) -> Result<Opened, StorageError> {
     open_on(disk.files(), None, SMALL_SEGMENTS)

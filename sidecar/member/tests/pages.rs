@@ -24,8 +24,12 @@ const PAGE: usize = 4_096;
 const RECORD_HEADER_BYTES: usize = 29;
 
 /// Options with which a member of this size has a few segments.
-const SMALL_SEGMENTS: Options =
-    Options { max_segment_bytes: 120 << 10, min_segment_bytes: 120 << 10, background: false };
+const SMALL_SEGMENTS: Options = Options {
+    max_segment_bytes: 120 << 10,
+    min_segment_bytes: 120 << 10,
+    background: false,
+    ..Options::DEFAULT
+};
 
 fn open(disk: &Disk) -> Result<Opened, StorageError> {
     open_on(disk.files(), None, SMALL_SEGMENTS)

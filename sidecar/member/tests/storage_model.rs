@@ -68,8 +68,12 @@ fn writes() -> impl Strategy<Value = Write> {
 }
 
 /// Options with which almost every commit begins a new segment.
-const SMALL_SEGMENTS: Options =
-    Options { max_segment_bytes: 16 << 10, min_segment_bytes: 8 << 10, background: false };
+const SMALL_SEGMENTS: Options = Options {
+    max_segment_bytes: 16 << 10,
+    min_segment_bytes: 8 << 10,
+    background: false,
+    ..Options::DEFAULT
+};
 
 fn all_records(opened: &Opened) -> BTreeMap<Slot, SlotRecord> {
     let (records, end) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
@@ -97,7 +101,7 @@ proptest! {
         background in any::<bool>(),
     ) {
         let dir = tempfile::tempdir().unwrap();
-        let options = Options { max_segment_bytes: 2 << 10, min_segment_bytes: 1 << 10, background };
+        let options = Options { max_segment_bytes: 2 << 10, min_segment_bytes: 1 << 10, background, ..Options::DEFAULT };
         let mut opened = open_with(dir.path(), None, options).unwrap();
         let mut model = DurableState::empty(opened.state.member);
         for commits in lives {
@@ -411,7 +415,12 @@ fn a_trim_removes_whole_segments() {
 #[test]
 fn rest_of_a_trimmed_segment_is_copied_into_the_next() {
     let dir = tempfile::tempdir().unwrap();
-    let options = Options { max_segment_bytes: 1 << 30, min_segment_bytes: 1 << 20, background: false };
+    let options = Options {
+        max_segment_bytes: 1 << 30,
+        min_segment_bytes: 1 << 20,
+        background: false,
+        ..Options::DEFAULT
+    };
     let mut opened = open_with(dir.path(), None, options).unwrap();
     let records: Vec<Write> =
         (1..=2_000).map(|slot| Write::Record(batch(slot, None, &["x".repeat(999).as_str()]))).collect();

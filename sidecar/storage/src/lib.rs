@@ -67,7 +67,7 @@ pub use wal::LogStorage;
 
 use std::path::PathBuf;
 
-/// How the log is split into segment files.
+/// How the log is split into segment files, and how much of them is cached.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// Maximum size of a segment, in bytes. A larger one is rolled over, whatever the size of the log.
@@ -78,11 +78,23 @@ pub struct Options {
     /// Whether a background thread prepares, closes and removes files. Otherwise the caller does it with
     /// [`LogStorage::run_background_work`].
     pub background: bool,
+    /// Page cache of the segment that is written, in bytes. It also buffers the pages of a transaction.
+    pub cache_bytes: usize,
+}
+
+impl Options {
+    /// The defaults, for constants.
+    pub const DEFAULT: Options = Options {
+        max_segment_bytes: 60 << 20,
+        min_segment_bytes: 15 << 20,
+        background: true,
+        cache_bytes: 8 << 20,
+    };
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { max_segment_bytes: 60 << 20, min_segment_bytes: 15 << 20, background: true }
+        Options::DEFAULT
     }
 }
 

@@ -57,8 +57,8 @@ pub fn open(dir: &Path, wanted: Option<ClusterId>) -> Result<Opened, StorageErro
 ///
 /// # Errors
 /// Returns the errors of [`open`].
-pub fn open_member(dir: &Path, wanted: Option<ClusterId>) -> Result<Opened, StorageError> {
-    open_for(open_directory(dir)?, wanted, Options::default(), SlotRecords::Start)
+pub fn open_member(dir: &Path, wanted: Option<ClusterId>, options: Options) -> Result<Opened, StorageError> {
+    open_for(open_directory(dir)?, wanted, options, SlotRecords::Start)
 }
 
 /// Opens the data directory `dir` with other segment sizes.
@@ -112,13 +112,13 @@ pub(crate) fn open_store(
     records: SlotRecords,
 ) -> Result<(DurableState, RedbStorage), StorageError> {
     let files = FailStop::wrap(files);
-    let segment = match find(&files, wanted)? {
+    let segment = match find(&files, wanted, options.cache_bytes)? {
         Some(segment) => {
             replay_wal(&files, segment, OnCorruption::Fail).map_err(|error| explain(&*files, error))?
         }
         None => {
             wal::remove_orphans(&*files).map_err(|error| explain_io_error(files.path(), error))?;
-            prepare(&files, 1)?
+            prepare(&files, 1, options.cache_bytes)?
         }
     };
     begin_incarnation(&segment).map_err(|error| explain(&*files, error))?;
@@ -177,6 +177,7 @@ fn scan_segment_numbers(files: &dyn Files) -> Result<Vec<u64>, StorageError> {
 pub(crate) fn find(
     shared: &Arc<dyn Files>,
     wanted: Option<ClusterId>,
+    cache_bytes: usize,
 ) -> Result<Option<Segment>, StorageError> {
     let mut numbers = scan_segment_numbers(&**shared)?;
     let files = &**shared;
@@ -185,9 +186,9 @@ pub(crate) fn find(
         let damaged =
             checksums::damaged_blocks(files, &file).map_err(|error| explain_io_error(files.path(), error))?;
         if !damaged.is_empty() {
-            return roll_past_damage(shared, number, &damaged, wanted).map(Some);
+            return roll_past_damage(shared, number, &damaged, wanted, cache_bytes).map(Some);
         }
-        let (database, file_state) = open_writable(shared, &file)?;
+        let (database, file_state) = open_writable(shared, &file, cache_bytes)?;
         let transaction = with_file_name(files, number, database.begin_read().map_err(StorageError::from))?;
         let meta = match with_file_name(files, number, segment_state(files, number, &transaction))? {
             SegmentState::Prepared => {
@@ -211,6 +212,7 @@ fn roll_past_damage(
     number: u64,
     blocks: &[usize],
     wanted: Option<ClusterId>,
+    cache_bytes: usize,
 ) -> Result<Segment, StorageError> {
     let files = &**shared;
     let file = file_name(number);
@@ -230,7 +232,7 @@ fn roll_past_damage(
     check_cluster(files, meta, wanted)?;
     let left = with_file_name(files, number, summarize_damaged(number, &before, &older))?;
     older.push(left);
-    let next = prepare(shared, number + 1)?;
+    let next = prepare(shared, number + 1, cache_bytes)?;
     let transaction = begin(&next.database)?;
     let trim_through = crate::segment::trim_through(&before)?;
     let summary = Summary { number: next.number, ..Summary::default() };
@@ -333,7 +335,7 @@ fn assemble_opened(
     for error in damaged {
         tracing::warn!(%error, "a snapshot is not served any more; the log is trimmed past it as before");
     }
-    let mut worker = SegmentWorker::start(files, options.background)?;
+    let mut worker = SegmentWorker::start(files, options)?;
     for older in layout.older.iter().filter(|older| older.summary.number > closed) {
         worker.submit(Job::Close(older.clone()));
     }

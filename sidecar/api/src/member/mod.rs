@@ -256,7 +256,9 @@ fn check_exposure(config: &Config) -> Result<(), StartError> {
 
 async fn open_disk(config: &Config) -> Result<Opened, StorageError> {
     let (dir, cluster) = (config.data_dir.clone(), config.cluster);
-    let opening = tokio::task::spawn_blocking(move || storage::open_member(&dir, cluster));
+    let options =
+        storage::Options { cache_bytes: config.memory_budget.database_pages(), ..Default::default() };
+    let opening = tokio::task::spawn_blocking(move || storage::open_member(&dir, cluster, options));
     opening.await.map_err(|e| StorageError::Damaged { what: "the data directory", why: e.to_string() })?
 }
 

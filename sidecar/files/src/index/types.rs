@@ -4,7 +4,7 @@ use crate::history;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Sizes of the index's parts. Only tests change them.
+/// Sizes of the index's parts. A member sets `filter_bytes`; only tests change the others.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
     /// Postings at which a memtable is written to a run.

@@ -49,8 +49,37 @@ impl MemoryBudget {
         (self.0 / 8).min(2 << 20)
     }
 
+    /// For the database's pages in the segment that is written. With less than 1 MiB, loads would read its branch pages again.
+    pub fn database_pages(self) -> usize {
+        (self.0 / 16).clamp(1 << 20, 8 << 20)
+    }
+
+    /// For the Bloom filters of the tag index. Those that do not fit are read like blocks of history files.
+    pub(crate) fn bloom_filters(self) -> usize {
+        (self.0 / 32).min(14 << 20)
+    }
+
     /// For the stream cache. Streams grow, and leave holes in the heap, for which a fifth of its share is set aside.
     pub(crate) fn streams(self) -> usize {
-        (self.0 - self.history_blocks() - self.recent_entries() - self.pages()) / 5 * 4
+        let others = self.history_blocks()
+            + self.recent_entries()
+            + self.pages()
+            + self.database_pages()
+            + self.bloom_filters();
+        (self.0 - others) / 5 * 4
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_budget_leaves_room_for_streams() {
+        for mebibytes in 8..=1_024 {
+            assert!(MemoryBudget(mebibytes << 20).streams() > 512 << 10, "{mebibytes} MiB");
+        }
+        // The figures of docs/design/storage.md.
+        assert_eq!([64, 512].map(|mebibytes| MemoryBudget(mebibytes << 20).streams() >> 20), [25, 275]);
     }
 }

@@ -84,7 +84,7 @@ impl Offline {
         if let Err(StorageError::Unclean { .. }) = open_dir(&draft) {
             // The database is intact, but lacks the records that are only in its WAL.
             let files: Arc<dyn Files> = Arc::new(Directory::open(&draft)?);
-            if let Some(newest) = find(&files, None)? {
+            if let Some(newest) = find(&files, None, crate::Options::DEFAULT.cache_bytes)? {
                 drop(replay_wal(&files, newest, wal::OnCorruption::Salvage)?);
             }
         }

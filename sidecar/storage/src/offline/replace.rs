@@ -227,7 +227,7 @@ mod tests {
 
     fn stored_member_id(dir: &Path) -> MemberId {
         finish_replacement(dir).unwrap();
-        open_member(dir, None).unwrap().state.member
+        open_member(dir, None, crate::Options::DEFAULT).unwrap().state.member
     }
 
     /// A directory with the log of `OLD` and, beside it, a draft of that of `NEW`.
@@ -291,7 +291,7 @@ mod tests {
         let crate::Opened { storage, reader, .. } = crate::open(dir.path(), None).unwrap();
         drop(storage);
         replace_with_draft(dir.path(), OLD).unwrap();
-        let new = open_member(dir.path(), None).unwrap();
+        let new = open_member(dir.path(), None, crate::Options::DEFAULT).unwrap();
         drop(reader);
         let checksums = "segment-0000000001.redb.sums";
         assert!(

@@ -23,9 +23,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use synod_paxos::Slot;
 
-/// Page cache of the segment that is written, in bytes. Records are written once and are mostly read back for
-/// members that catch up.
-const CACHE_BYTES: usize = 8 << 20;
 /// Page cache of an older segment while it is open, in bytes: enough for the branch pages that a read passes.
 const OLDER_CACHE_BYTES: usize = 1 << 20;
 /// Suffix of a file that is not complete yet.
@@ -141,6 +138,7 @@ fn open_file(files: &dyn Files, name: &str, write: bool) -> Result<Box<dyn Stora
 pub(crate) fn open_writable(
     files: &Arc<dyn Files>,
     name: &str,
+    cache_bytes: usize,
 ) -> Result<(Arc<Database>, Arc<FileState>), StorageError> {
     let file = open_file(&**files, name, true)?;
     let unusable = |error| explain_io_error(files.path(), error);
@@ -150,7 +148,7 @@ pub(crate) fn open_writable(
     // gets them.
     let is_checksummed = file_state.has_checksums();
     let database = Builder::new()
-        .set_cache_size(CACHE_BYTES)
+        .set_cache_size(cache_bytes)
         .set_check_integrity_on_open(!is_checksummed)
         .create_with_backend(file)
         .map_err(|error| explain_open_error(&**files, name, error))?;
@@ -221,7 +219,7 @@ fn open_with(
 /// Opens and closes a file that a killed process may have left, which repairs it.
 pub(crate) fn repair(files: &Arc<dyn Files>, number: u64) -> Result<(), StorageError> {
     let name = file_name(number);
-    let (database, file_state) = open_writable(files, &name)?;
+    let (database, file_state) = open_writable(files, &name, OLDER_CACHE_BYTES)?;
     close(&**files, number, database, &file_state)
 }
 
@@ -239,8 +237,12 @@ pub(crate) fn close(
 }
 
 /// Creates the next segment. It is complete and durable under its name, and flagged as prepared (not written yet).
-pub(crate) fn prepare(files: &Arc<dyn Files>, number: u64) -> Result<Segment, StorageError> {
-    let error = match create_segment(files, number) {
+pub(crate) fn prepare(
+    files: &Arc<dyn Files>,
+    number: u64,
+    cache_bytes: usize,
+) -> Result<Segment, StorageError> {
+    let error = match create_segment(files, number, cache_bytes) {
         Err(StorageError::Database(redb::Error::Io(error))) => explain_io_error(files.path(), error),
         other => return other,
     };
@@ -253,14 +255,14 @@ pub(crate) fn remove_unfinished(files: &dyn Files, number: u64) {
     drop(files.remove(&format!("{}{NEW}", file_name(number))));
 }
 
-fn create_segment(files: &Arc<dyn Files>, number: u64) -> Result<Segment, StorageError> {
+fn create_segment(files: &Arc<dyn Files>, number: u64, cache_bytes: usize) -> Result<Segment, StorageError> {
     let explain = |error| explain_io_error(files.path(), error);
     let (name, new) = (file_name(number), format!("{}{NEW}", file_name(number)));
     let created = files.create(&new).map_err(explain)?;
     let (file, file_state) =
         ChecksummedFile::writable(files, &name, SparseFile::wrap(created)).map_err(explain)?;
     let database = Builder::new()
-        .set_cache_size(CACHE_BYTES)
+        .set_cache_size(cache_bytes)
         .create_with_backend(file)
         .map_err(|error| explain_open_error(&**files, &name, error))?;
     let transaction = begin(&database)?;

@@ -1,10 +1,10 @@
 //! File operations off the hot path: preparing the next segment, closing the last one, removing trimmed ones.
 
-use crate::StorageError;
 use crate::files::Files;
 use crate::segment::checksums::checksums_name;
 use crate::segment::layout::OlderSegment;
 use crate::segment::{Segment, file_name, prepare, remove_unfinished};
+use crate::{Options, StorageError};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::io;
@@ -54,15 +54,18 @@ pub(crate) struct SegmentWorker {
 #[derive(Debug)]
 struct JobRunner {
     files: Arc<dyn Files>,
+    cache_bytes: usize,
     state: Shared,
     waiting: Vec<Job>,
 }
 
 impl SegmentWorker {
-    /// Starts a thread if `background` is set; it ends when this is dropped.
-    pub(crate) fn start(files: Arc<dyn Files>, background: bool) -> Result<SegmentWorker, StorageError> {
+    /// Starts a thread if [`Options::background`] is set; it ends when this is dropped.
+    pub(crate) fn start(files: Arc<dyn Files>, options: Options) -> Result<SegmentWorker, StorageError> {
+        let Options { background, cache_bytes, .. } = options;
         let state = Shared::default();
-        let runner = || JobRunner { files: files.clone(), state: state.clone(), waiting: Vec::new() };
+        let runner =
+            || JobRunner { files: files.clone(), cache_bytes, state: state.clone(), waiting: Vec::new() };
         let (mut jobs, mut thread) = (None, None);
         if background {
             let (sender, receiver) = channel();
@@ -122,7 +125,7 @@ impl SegmentWorker {
             }
             self.check()?;
             if !self.is_next_requested() {
-                return prepare(&self.runner.files, number);
+                return prepare(&self.runner.files, number, self.runner.cache_bytes);
             }
             match self.thread {
                 Some(_) => thread::sleep(POLL_INTERVAL),
@@ -201,7 +204,7 @@ impl JobRunner {
     /// Runs a job, or returns it if it must wait for a reader.
     fn try_run_job(&self, job: Job) -> Result<Option<Job>, StorageError> {
         match job {
-            Job::Prepare(number) => match prepare(&self.files, number) {
+            Job::Prepare(number) => match prepare(&self.files, number, self.cache_bytes) {
                 Ok(next) => self.state.lock().next = Some(next),
                 Err(StorageError::Full { .. }) => {
                     remove_unfinished(&*self.files, number);

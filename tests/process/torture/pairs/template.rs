@@ -29,7 +29,8 @@ fn configure(member: &mut Member) {
 
 /// Begins a second segment, for which a running member would need 15 MiB of entries.
 fn begin_segment(dir: &Path) {
-    let options = Options { max_segment_bytes: 0, min_segment_bytes: 0, background: false };
+    let options =
+        Options { max_segment_bytes: 0, min_segment_bytes: 0, background: false, ..Options::DEFAULT };
     let mut opened = open_with(dir, None, options).unwrap();
     // The first commit requests the next segment, and the second one begins it.
     opened.storage.commit(opened.state.written, &mut std::iter::empty()).unwrap();

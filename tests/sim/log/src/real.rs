@@ -21,8 +21,12 @@ use synod_storage::{
 };
 
 /// Small segments, which are full after a few dozen commits.
-const OPTIONS: Options =
-    Options { max_segment_bytes: 48 << 10, min_segment_bytes: 6 << 10, background: false };
+const OPTIONS: Options = Options {
+    max_segment_bytes: 48 << 10,
+    min_segment_bytes: 6 << 10,
+    background: false,
+    ..Options::DEFAULT
+};
 /// Number of bytes in one piece of a scrub.
 const SCRUB_CHUNK_BYTES: u64 = 4 << 10;
 

@@ -17,8 +17,12 @@ use synod_storage::{Files, Offline, Opened, Options, SlotRecords, StorageError, 
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// Options with files of four blocks, so that a new one begins every few commits.
-const SMALL: Options =
-    Options { max_segment_bytes: 64 << 10, min_segment_bytes: 32 << 10, background: false };
+const SMALL: Options = Options {
+    max_segment_bytes: 64 << 10,
+    min_segment_bytes: 32 << 10,
+    background: false,
+    ..Options::DEFAULT
+};
 const BLOCK: usize = 4 << 10;
 const SECTOR: usize = 512;
 

@@ -224,7 +224,7 @@ impl Driver {
             next_request: Arc::new(AtomicU64::new(clock::random_seed()? >> 1)),
             in_flight: in_flight::InFlight::new(),
             cache: cache.clone(),
-            tag_index: TagIndex::new(cache.clone(), metrics.clone()),
+            tag_index: TagIndex::new(cache.clone(), budget, metrics.clone()),
             history_store: HistoryStore::open(&reader.data_dir(), budget, metrics.clone())?,
             page_cache: PageCache::new(budget.pages()),
             recovered_index: node.status(clock::now()).last_index,

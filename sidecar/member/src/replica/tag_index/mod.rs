@@ -10,6 +10,7 @@ pub(crate) use view::{IndexView, items};
 pub use watches::MatchWatch;
 
 use crate::replica::entry_cache::EntryCache;
+use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::telemetry::Metrics;
 use std::sync::Arc;
 use synod_log::Index;
@@ -33,8 +34,8 @@ pub struct TagIndex(Arc<State>);
 
 impl TagIndex {
     /// An empty index of the log that `log` follows.
-    pub(crate) fn new(log: Arc<EntryCache>, metrics: Arc<Metrics>) -> TagIndex {
-        TagIndex(Arc::new(State::new(log, metrics)))
+    pub(crate) fn new(log: Arc<EntryCache>, budget: MemoryBudget, metrics: Arc<Metrics>) -> TagIndex {
+        TagIndex(Arc::new(State::new(log, budget, metrics)))
     }
 
     /// For the indexer and the metrics.

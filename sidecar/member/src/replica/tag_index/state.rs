@@ -2,6 +2,7 @@
 
 use super::watches::Watches;
 use crate::replica::entry_cache::EntryCache;
+use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::telemetry::Metrics;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,9 +30,10 @@ pub struct State {
 }
 
 impl State {
-    pub(super) fn new(log: Arc<EntryCache>, metrics: Arc<Metrics>) -> State {
+    pub(super) fn new(log: Arc<EntryCache>, budget: MemoryBudget, metrics: Arc<Metrics>) -> State {
         let (watches, progress, feeder, compactor, cannot_write, unreadable) = Default::default();
-        let index = synod_files::index::Index::new(Options::default());
+        let options = Options { filter_bytes: budget.bloom_filters(), ..Options::default() };
+        let index = synod_files::index::Index::new(options);
         State { log, metrics, index, watches, progress, feeder, compactor, cannot_write, unreadable }
     }
 

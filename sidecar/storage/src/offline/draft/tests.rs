@@ -64,7 +64,7 @@ impl Restore {
     fn finish(self, first: u64) -> (DurableState, Vec<Bytes>) {
         self.draft.finish(&self.state, Ballot::ZERO, MemberId(9), "new").unwrap();
         install_draft(self.dir.path()).unwrap();
-        let opened = open_member(self.dir.path(), Some(CLUSTER)).unwrap();
+        let opened = open_member(self.dir.path(), Some(CLUSTER), crate::Options::DEFAULT).unwrap();
         let entry =
             |index| opened.reader.entries(Index(index), Index(index), 1, 1).unwrap().remove(0).entry.payload;
         (opened.state.clone(), (first..=self.state.last_index().0).map(entry).collect())
@@ -102,7 +102,8 @@ fn persist_trims_and_starts_segments() {
     restore.persist();
     // With these options, each commit that may start a segment does.
     let (state, dir) = (restore.state.clone(), restore.close());
-    let options = Options { min_segment_bytes: 1, max_segment_bytes: 1, background: false };
+    let options =
+        Options { min_segment_bytes: 1, max_segment_bytes: 1, background: false, ..Options::DEFAULT };
     let files = Arc::new(Directory::open(&Draft::directory(dir.path())).unwrap());
     let storage = open_store(files, None, options, SlotRecords::None).unwrap().1;
     let mut restore = Restore { draft: Draft::new(dir.path(), storage, CLUSTER, Slot(0)), state, dir };
@@ -133,7 +134,7 @@ fn a_partial_draft_never_becomes_the_log() {
     restore.persist();
     let dir = restore.close();
     assert!(install_draft(dir.path()).is_err());
-    let disk = open_member(dir.path(), None).unwrap().state;
+    let disk = open_member(dir.path(), None, crate::Options::DEFAULT).unwrap().state;
     assert!(disk.genesis.is_none() && replace_with_draft(dir.path(), disk.member).is_err());
 }
 
