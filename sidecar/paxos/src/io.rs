@@ -76,6 +76,9 @@ pub enum Input {
         /// The operation that the client asks for.
         operation: Operation,
     },
+    /// Commands of one client, in order, each as in [`Input::Command`] and with its own response. Consecutive appends travel
+    /// together, so a [`Input::Cancel`] may cancel several of them, or have no effect: cancel all or none.
+    Group(Vec<(RequestId, Operation)>),
     /// The client cancelled a command, a read or an admin command. A command that was not proposed yet never will be.
     Cancel(RequestId),
     /// A client's read, answered by [`Output::ReadReady`].

@@ -94,14 +94,14 @@ pub fn value(bytes: &[u8]) {
     assert!(count(&[0, 3, u32::MAX]).is_ok_and(|fewer| count(&[]).is_ok_and(|all| fewer <= all)));
 }
 
-/// A forwarded call.
+/// A forwarded group of commands.
 ///
 /// # Panics
 /// If a decoder breaks a rule.
 pub fn call(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
-    let Ok(call) = Command::decode(bytes.clone()) else { return };
-    assert_eq!(call.encode(), bytes, "{call:?}");
+    let Ok(group) = Command::decode_group(bytes.clone()) else { return };
+    assert_eq!(Command::encode_group(&group), bytes, "{group:?}");
 }
 
 /// Requests that were accepted from a caller: they must encode, decode to the same

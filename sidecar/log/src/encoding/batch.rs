@@ -1,4 +1,4 @@
-//! The encoding of the commands of a batch, and of a forwarded command (docs: design/performance.md, "Compact batches").
+//! The encoding of the commands of a batch, and of a forwarded group (docs: design/performance.md, "Compact batches").
 //!
 //! ```text
 //!   list of all entries | number of commands | command | command | ...
@@ -130,6 +130,10 @@ fn read_derived(r: &mut Reader) -> Result<Operation, DecodeError> {
 pub(crate) fn write(commands: &[Command], w: &mut Writer) {
     EntryList::write(commands.iter().filter_map(|command| command.operation.as_append()), w);
     w.varint(commands.len() as u64);
+    write_each(commands, w);
+}
+
+fn write_each(commands: &[Command], w: &mut Writer) {
     let mut deltas = DeltaState::default();
     for command in commands {
         deltas.write(command, w);
@@ -167,25 +171,48 @@ impl Command {
         Command::decode(self.encode()).is_ok_and(|read| read == *self)
     }
 
-    /// Encodes the command alone, as it is forwarded: like the first command of a batch, after the list of its entries.
+    /// Encodes the command as a group of one.
     pub fn encode(&self) -> Bytes {
-        let mut w = Writer::with_capacity(self.encoded_bytes());
-        EntryList::write(self.operation.as_append().into_iter(), &mut w);
-        DeltaState::default().write(self, &mut w);
-        w.finish()
+        Command::encode_group(core::slice::from_ref(self))
     }
 
     /// Decodes the output of [`Command::encode`].
     ///
     /// # Errors
-    /// Returns an error if the bytes are not a command within its bounds.
+    /// Returns an error if the bytes are not one command within its bounds.
     pub fn decode(bytes: Bytes) -> Result<Command, DecodeError> {
+        let group = <[Command; 1]>::try_from(Command::decode_group(bytes)?);
+        let [command] = group.map_err(|_| DecodeError::malformed("a group instead of one command"))?;
+        Ok(command)
+    }
+
+    /// Encodes one or more commands with the same origin, as they are forwarded: like those of a batch, without their number.
+    pub fn encode_group(commands: &[Command]) -> Bytes {
+        let mut w = Writer::with_capacity(commands.iter().map(Command::encoded_bytes).sum());
+        EntryList::write(commands.iter().filter_map(|command| command.operation.as_append()), &mut w);
+        write_each(commands, &mut w);
+        w.finish()
+    }
+
+    /// Decodes the output of [`Command::encode_group`], which has at least one command.
+    ///
+    /// # Errors
+    /// Returns an error if a command is not within its bounds, if the origins differ, or if a batch could not have so many.
+    pub fn decode_group(bytes: Bytes) -> Result<Vec<Command>, DecodeError> {
         let mut r = Reader::new(bytes);
         let mut entries = AppendEntries::take(&mut r)?;
-        let command = DeltaState::default().read(&mut r, &mut entries)?;
+        let (mut deltas, mut commands) = (DeltaState::default(), Vec::new());
+        while commands.is_empty() || !r.remaining().is_empty() {
+            let command = deltas.read(&mut r, &mut entries)?;
+            let is_foreign = deltas.origin.is_some_and(|origin| origin != command.origin);
+            if is_foreign || commands.len() == limits::BATCH_ENTRIES {
+                return Err(DecodeError::malformed("a command does not belong to its group"));
+            }
+            deltas.record(&command);
+            commands.push(command);
+        }
         entries.end()?;
-        r.end()?;
-        Ok(command)
+        Ok(commands)
     }
 }
 

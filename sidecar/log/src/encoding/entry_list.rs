@@ -1,4 +1,4 @@
-//! The entries of a batch or of a forwarded command. They are stored together, apart from their commands, and none depends on
+//! The entries of a batch or of a forwarded group. They are stored together, apart from their commands, and none depends on
 //! those before it. So storage can address a single entry, and a scan of the log decodes no command.
 //!
 //! ```text

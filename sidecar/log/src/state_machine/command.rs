@@ -26,7 +26,7 @@ use minicbor::{Decode, Decoder, Encode};
 /// A client's request, as the log stores it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
-    /// The member that responds to the client, and its id of the request.
+    /// The member that responds to the client, and its id of the request. The commands of a group share that of the first.
     pub origin: Origin,
     /// The requested operation.
     pub operation: Operation,

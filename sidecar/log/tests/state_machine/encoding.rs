@@ -86,6 +86,19 @@ fn unknown_field_or_variant_of_a_command_is_an_error() {
 }
 
 #[test]
+fn forwarded_group_has_one_origin() {
+    let mut command =
+        Command::decode([&[0; 27][..], &encode(&coordination::put(1, None))].concat().into()).unwrap();
+    let mut group = vec![command.clone(), command.clone()];
+    assert_eq!(Command::decode_group(Command::encode_group(&group)).as_ref(), Ok(&group));
+    assert!(Command::decode(Command::encode_group(&group)).is_err());
+    command.origin.request.0 += 1;
+    group.push(command);
+    assert!(Command::decode_group(Command::encode_group(&group)).is_err());
+    assert!(Command::decode_group(Command::encode_group(&[])).is_err());
+}
+
+#[test]
 fn unknown_field_of_an_entry_is_an_error() {
     let entry = Entry::from_parts(Bytes::new(), Bytes::from_static(&[200, 0]), None);
     assert_eq!(entry, Err(DecodeError::Unknown { what: "field of an entry", found: 200 }));

@@ -14,10 +14,8 @@ pub(crate) const ALL: [&str; 7] = ["propose", "encode", "decode", "accept", "rec
 /// The leader takes calls into a slot.
 #[inline(never)]
 pub(crate) fn propose(leader: &mut Member, calls: Vec<(RequestId, Bytes)>) {
-    for (request, entry) in calls {
-        let operation = Operation::Append(Append::plain(vec![entry]));
-        leader.handle(Input::Command { request, operation });
-    }
+    let append = |(request, entry)| (request, Operation::Append(Append::plain(vec![entry])));
+    leader.handle(Input::Group(calls.into_iter().map(append).collect()));
     leader.settle();
 }
 

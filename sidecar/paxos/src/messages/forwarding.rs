@@ -35,7 +35,7 @@ pub struct ForwardReply {
 /// slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ForwardOutcome {
-    /// The command was applied and appended entries.
+    /// The command was applied and appended entries. For a group of several: each of its commands did, and none is a duplicate.
     Appended {
         /// The index of the first entry.
         first: Index,

@@ -36,7 +36,8 @@ impl Node {
             }
             Input::FullDisks(members) => self.shared.space.full_peers = members,
             Input::Volume(volume) => self.shared.space.note_volume(volume),
-            Input::Command { request, operation } => self.handle_command(now, request, operation),
+            Input::Command { request, operation } => self.handle_commands(now, [(request, operation)]),
+            Input::Group(commands) => self.handle_commands(now, commands),
             Input::Cancel(request) => self.handle_cancel(request),
             Input::Read { request, consistency } => self.handle_read(now, request, consistency),
             Input::Admin { request, command } => self.handle_admin(now, request, command),
@@ -200,6 +201,11 @@ impl Node {
         match input {
             Input::Command { request, .. } => {
                 self.shared.output(Output::CommandReply { request, outcome: Err(why()) });
+            }
+            Input::Group(commands) => {
+                for (request, _) in commands {
+                    self.shared.output(Output::CommandReply { request, outcome: Err(why()) });
+                }
             }
             Input::Read { request, .. } => {
                 self.shared.output(Output::ReadReady { request, outcome: Err(why()) })

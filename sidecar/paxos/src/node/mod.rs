@@ -20,6 +20,7 @@
 mod acceptor;
 mod clients;
 mod election;
+mod group;
 mod identity;
 mod inputs;
 mod invariants;

@@ -10,6 +10,7 @@ mod faults;
 mod forks;
 mod forwarding;
 mod full_disks;
+mod groups;
 mod history;
 mod leaderless;
 mod leases;

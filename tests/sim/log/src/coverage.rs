@@ -200,6 +200,8 @@ kinds! {
         Stripped = "append_stripped",
         /// Resolver: an append was proposed again after a recheck.
         Resubmitted = "resubmitted_after_recheck",
+        /// Several appends were passed to the core as a group.
+        Grouped = "appends_grouped",
         /// Resolver: a search was repeated with the full budget.
         ExpensiveSearch = "expensive_search",
         /// Resolver: a search found an earlier attempt of a keyed append.

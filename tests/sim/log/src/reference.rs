@@ -131,8 +131,13 @@ impl Reference {
             let Some(log) = &LogView::of(&self.slots, &self.files, after) else {
                 return violation("a listed file was written", format!("{:?}", after.history().manifest));
             };
-            let command =
-                count.checked_sub(1).map(|last| AppliedCommand::new(&commands[last], &outcomes[last]));
+            let command = count.checked_sub(1).map(|last| {
+                AppliedCommand::new(
+                    models.groups.request_of(commands, last),
+                    &commands[last],
+                    &outcomes[last],
+                )
+            });
             let entries = &entries[added(before)..added(after)];
             models.check(&Transition { before, after, command, entries, log, clocks }, coverage)?;
             previous = partial;

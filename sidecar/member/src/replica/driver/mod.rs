@@ -359,18 +359,22 @@ impl Driver {
         self.node.handle(now, input);
     }
 
-    /// Passes operations with consecutive ids to the resolver.
-    fn submit(&mut self, first: RequestId, operations: impl IntoIterator<Item = Operation>) {
+    /// Passes a client's operations with consecutive ids to the resolver. Those that need not wait go to the core together.
+    fn submit(&mut self, first: RequestId, operations: Vec<Operation>) {
         let now = self.read_clocks();
+        let mut group = Vec::with_capacity(operations.len());
         for (request, operation) in (first.0..).map(RequestId).zip(operations) {
             if let Some(append) = operation.as_append() {
                 self.metrics.append_requests.inc();
                 self.metrics.append_entries.inc_by(append.entries.len() as u64);
             }
-            if let Some(step) = self.resolver.submit(request, operation, self.node.system()) {
-                self.take_step(now, step);
+            match self.resolver.submit(request, operation, self.node.system()) {
+                Some(Step::Propose { request, operation }) => group.push((request, operation)),
+                Some(reply) => self.take_step(now, reply),
+                None => {}
             }
         }
+        self.node.handle(now, Input::Group(group));
     }
 
     fn take_step(&mut self, now: Instant, step: Step) {
@@ -423,7 +427,7 @@ impl Driver {
             Command::Propose { request, operation, reply, permit } => {
                 let is_append = operation.as_append().is_some();
                 self.pending.insert(request, Pending::Proposal { reply, is_append, _permit: permit });
-                self.submit(request, [Self::with_random_session_id(operation)]);
+                self.submit(request, vec![Self::with_random_session_id(operation)]);
             }
             Command::ProposeGroup(first, appends, group) => {
                 self.groups.insert(first, group);

@@ -11,6 +11,8 @@
 //! LeaderStart of a higher ballot, a call that is not applied certainly never will be (docs: design/consensus.md,
 //! "Settling earlier requests"). The leader takes the calls in order. If a client cancels a forwarded call, it is still
 //! resent until the leader takes it, since the calls after it would wait forever otherwise.
+//!
+//! A call is a [`Group`] of commands, and is known by the request id of the first.
 
 mod forwarding;
 
@@ -19,7 +21,9 @@ use crate::io::{Notice, Output, Rejection};
 use crate::log::{Command, CommandOutcome, Operation, Origin, Reply, SettingsError};
 use crate::messages::{ForwardOutcome, ForwardReply};
 use crate::node::Node;
-use crate::node::proposer::batches::{PendingCommands, QueuedCommand};
+use crate::node::group::{self, Group, Size};
+use crate::node::proposer::batches::{PendingCommands, QueuedGroup};
+use crate::node::proposer::window_budget::WindowBudget;
 use crate::node::shared::Shared;
 use crate::status::MemberState;
 use crate::types::{Ballot, Instant, MemberId, RequestId, Slot};
@@ -45,9 +49,21 @@ enum Stage {
 }
 
 #[derive(Debug)]
-struct OwnCommand {
-    command: Command,
+struct OwnGroup {
+    /// The id of each command.
+    requests: Vec<RequestId>,
+    /// The commands, unless they are in this leader's queue or in one of its batches.
+    group: Option<Group>,
+    size: Size,
     stage: Stage,
+}
+
+impl OwnGroup {
+    fn reject(&self, shared: &mut Shared, rejection: &Rejection) {
+        for request in &self.requests {
+            reply(shared, *request, Err(rejection.clone()));
+        }
+    }
 }
 
 /// A forwarded command that may still be in transit.
@@ -55,13 +71,16 @@ struct OwnCommand {
 struct InFlight {
     sequence: u64,
     bytes: usize,
+    commands: usize,
     sent: Instant,
 }
 
 /// All unanswered commands of this member's clients.
 #[derive(Debug, Default)]
 pub(crate) struct Appends {
-    commands: BTreeMap<RequestId, OwnCommand>,
+    groups: BTreeMap<RequestId, OwnGroup>,
+    /// The number of their commands.
+    commands: usize,
     /// Requests in stage Queued, oldest first. Cancelled ones are skipped when they reach the front.
     queued: VecDeque<RequestId>,
     /// The ballot under which commands are forwarded, and how many were.
@@ -75,12 +94,26 @@ pub(crate) struct Appends {
     /// Commands forwarded under that ballot that the leader is not known to have taken, oldest first.
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
+    in_flight_commands: usize,
     resend_timer: forwarding::ResendTimer,
 }
 
 impl Appends {
     pub(crate) fn len(&self) -> usize {
-        self.commands.len()
+        self.commands
+    }
+
+    fn add(&mut self, requests: Vec<RequestId>, group: Group) {
+        let (first, size) = (group.origin().request, group.size());
+        self.commands += requests.len();
+        self.groups.insert(first, OwnGroup { requests, group: Some(group), size, stage: Stage::Queued });
+        self.queued.push_back(first);
+    }
+
+    fn remove(&mut self, request: RequestId) -> Option<OwnGroup> {
+        let own = self.groups.remove(&request)?;
+        self.commands -= own.requests.len();
+        Some(own)
     }
 
     /// Whether the sequence numbers of the forwarded commands are those of the leader under `ballot`.
@@ -89,7 +122,7 @@ impl Appends {
     }
 
     /// The sequence number of a command, if it was forwarded under the current ballot.
-    fn sequence_of(&self, own: &OwnCommand) -> Option<u64> {
+    fn sequence_of(&self, own: &OwnGroup) -> Option<u64> {
         match own.stage {
             Stage::Forwarded { ballot, sequence } if self.is_forwarding_under(ballot) => Some(sequence),
             _ => None,
@@ -97,22 +130,22 @@ impl Appends {
     }
 
     fn requests_in_stage(&self, is_selected: impl Fn(Stage) -> bool) -> Vec<RequestId> {
-        let selected = self.commands.iter().filter(|(_, own)| is_selected(own.stage));
+        let selected = self.groups.iter().filter(|(_, own)| is_selected(own.stage));
         selected.map(|(request, _)| *request).collect()
     }
 
     pub(crate) fn note_proposed(&mut self, request: RequestId, ballot: Ballot) {
-        if let Some(own) = self.commands.get_mut(&request) {
+        if let Some(own) = self.groups.get_mut(&request) {
             own.stage = Stage::Proposed(ballot);
         }
     }
 
     /// Records that a client cancelled a forwarded command, which is still resent if later commands may depend on
     /// it.
-    fn abandon(&mut self, request: RequestId, own: &OwnCommand) {
+    fn abandon(&mut self, request: RequestId, own: &OwnGroup) {
         inject!(CancelledForwardBlocks, return);
         let Some(sequence) = self.sequence_of(own) else { return };
-        let command = own.command.encode();
+        let Some(command) = own.group.as_ref().map(Group::encode) else { return };
         self.abandoned_bytes += command.len();
         self.abandoned.insert(sequence, (request, command));
         self.abandoned_sequences.insert(request, sequence);
@@ -122,6 +155,7 @@ impl Appends {
     fn note_accepted_through(&mut self, sequence: u64) {
         while let Some(taken) = self.in_flight.pop_front_if(|command| command.sequence <= sequence) {
             self.in_flight_bytes -= taken.bytes;
+            self.in_flight_commands -= taken.commands;
         }
         debug_assert!(!self.in_flight.is_empty() || self.in_flight_bytes == 0, "bytes without a command");
         while let Some(first) = self.abandoned.first_entry().filter(|first| *first.key() <= sequence) {
@@ -139,7 +173,7 @@ impl Appends {
         if let Some(&sequence) = self.abandoned_sequences.get(&request) {
             return self.note_accepted_through(sequence);
         }
-        if let Some(own) = self.commands.get(&request)
+        if let Some(own) = self.groups.get(&request)
             && let Some(sequence) = self.sequence_of(own)
         {
             self.note_accepted_through(sequence);
@@ -152,8 +186,8 @@ impl Appends {
         if !self.is_forwarding_under(leader) || self.in_flight.is_empty() {
             return true;
         }
-        let bytes = self.commands.get(&request).map_or(0, |own| own.command.payload_bytes());
-        let overhead = self.in_flight.len() * REQUEST_ITEMS * bounds.item;
+        let bytes = self.groups.get(&request).map_or(0, |own| own.size.payload_bytes);
+        let overhead = self.in_flight_commands * REQUEST_ITEMS * bounds.item;
         self.in_flight_bytes + overhead + bytes <= bounds.pipeline
     }
 
@@ -162,10 +196,10 @@ impl Appends {
     pub(crate) fn reject_in_flight(&mut self, shared: &mut Shared, rejection: &Rejection) {
         let is_in_flight = |stage| matches!(stage, Stage::Forwarded { .. } | Stage::Proposed(_));
         for request in self.requests_in_stage(is_in_flight) {
-            if let Some(own) = self.commands.remove(&request) {
+            if let Some(own) = self.remove(request) {
                 self.abandon(request, &own);
+                own.reject(shared, rejection);
             }
-            reply(shared, request, Err(rejection.clone()));
         }
     }
 
@@ -178,26 +212,26 @@ impl Appends {
             Stage::Forwarded { ballot: under, .. } | Stage::Proposed(under) => under < ballot,
         };
         for request in self.requests_in_stage(is_settled) {
-            self.commands.remove(&request);
-            reply(shared, request, Err(Rejection::NoLeader));
+            self.reject(shared, request, &Rejection::NoLeader);
         }
     }
 
     /// Answers all commands, because this member is no longer active.
     pub(crate) fn reject_all(&mut self, shared: &mut Shared, lifecycle: &MemberState) {
         self.queued.clear();
-        for (request, own) in core::mem::take(&mut self.commands) {
+        self.commands = 0;
+        for own in core::mem::take(&mut self.groups).into_values() {
             let rejection = match own.stage {
                 Stage::Queued | Stage::Waiting(_) => Rejection::NotActive(lifecycle.clone()),
                 Stage::Forwarded { .. } | Stage::Proposed(_) => Rejection::OutcomeUnknown,
             };
-            reply(shared, request, Err(rejection));
+            own.reject(shared, &rejection);
         }
     }
 
     /// Puts a command that was never proposed back into the queue, for the next leader.
     fn requeue(&mut self, request: RequestId) {
-        if let Some(own) = self.commands.get_mut(&request) {
+        if let Some(own) = self.groups.get_mut(&request) {
             own.stage = Stage::Queued;
             self.queued.push_back(request);
         }
@@ -205,22 +239,37 @@ impl Appends {
 
     /// Removes cancelled requests from the queue once they are the majority, which is amortized constant work for each.
     fn compact_queue(&mut self) {
-        if self.queued.len() > 2 * self.commands.len() {
-            self.queued.retain(|request| self.commands.contains_key(request));
+        if self.queued.len() > 2 * self.groups.len() {
+            self.queued.retain(|request| self.groups.contains_key(request));
         }
     }
 
-    /// Answers a command, if it is not answered yet.
-    fn complete(&mut self, shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
-        if self.commands.remove(&request).is_some() {
-            reply(shared, request, outcome);
+    /// Answers each command of a group, if it is not answered yet.
+    fn complete(
+        &mut self,
+        shared: &mut Shared,
+        request: RequestId,
+        outcomes: impl IntoIterator<Item = Result<Reply, Rejection>>,
+    ) {
+        let Some(own) = self.remove(request) else { return };
+        // A command without an outcome must not wait forever. Only a faulty leader could cause that.
+        let mut outcomes = outcomes.into_iter();
+        for request in own.requests {
+            reply(shared, request, outcomes.next().unwrap_or(Err(Rejection::OutcomeUnknown)));
+        }
+    }
+
+    /// Rejects all commands of a group, if it is not answered yet.
+    fn reject(&mut self, shared: &mut Shared, request: RequestId, rejection: &Rejection) {
+        if let Some(own) = self.remove(request) {
+            own.reject(shared, rejection);
         }
     }
 
     /// Only for a mutant: sends a command that may have been proposed to another leader.
     #[cfg_attr(not(feature = "mutants"), allow(dead_code))]
     fn requeue_forwarded(&mut self, leader: Ballot) {
-        for (request, own) in &mut self.commands {
+        for (request, own) in &mut self.groups {
             if matches!(own.stage, Stage::Forwarded { ballot, .. } if ballot != leader) {
                 own.stage = Stage::Queued;
                 self.queued.push_back(*request);
@@ -234,25 +283,55 @@ fn reply(shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejecti
 }
 
 impl Node {
-    pub(crate) fn handle_command(&mut self, now: Instant, request: RequestId, operation: Operation) {
-        let origin = Origin { member: self.shared.me, incarnation: self.shared.incarnation, request };
-        let command = Command { origin, operation };
+    /// Queues a client's commands in as few groups as possible, and rejects the invalid ones.
+    pub(crate) fn handle_commands<C>(&mut self, now: Instant, commands: C)
+    where
+        C: IntoIterator<Item = (RequestId, Operation), IntoIter: ExactSizeIterator>,
+    {
+        let max_terms = self.shared.system.as_ref().map_or(0, WindowBudget::per_batch);
+        let mut commands = commands.into_iter();
+        let mut open: Option<(Vec<RequestId>, Group)> = None;
+        while let Some((request, operation)) = commands.next() {
+            let origin = Origin { member: self.shared.me, incarnation: self.shared.incarnation, request };
+            let command = Command { origin, operation };
+            if let Some(rejection) = self.check_new_command(now, &command) {
+                reply(&mut self.shared, request, Err(rejection));
+                continue;
+            }
+            let mut next = Some(command);
+            if let Some((_, group)) = &mut open {
+                group.absorb(&mut next, max_terms);
+            }
+            if let Some(first) = next {
+                // Only the first group reserves room for all commands, so that many splits cannot take quadratic memory.
+                let capacity = if open.is_none() { 1 + commands.len() } else { 1 };
+                let new = (Vec::with_capacity(capacity), Group::new(first, capacity));
+                if let Some((requests, full)) = open.replace(new) {
+                    self.appends.add(requests, full);
+                }
+            }
+            if let Some((requests, _)) = &mut open {
+                requests.push(request);
+            }
+        }
+        if let Some((requests, last)) = open {
+            self.appends.add(requests, last);
+        }
+    }
+
+    fn check_new_command(&self, now: Instant, command: &Command) -> Option<Rejection> {
         let validation = match &self.shared.system {
-            Some(system) => system.check_command(&command),
+            Some(system) => system.check_command(command),
             None => command.validate(),
         };
         if let Err(error) = validation {
-            return reply(&mut self.shared, request, Err(Rejection::Invalid(error)));
+            return Some(Rejection::Invalid(error));
         }
         // While it joins or recovers, commands wait for their deadline.
         if !matches!(self.lifecycle, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
-            return reply(&mut self.shared, request, Err(Rejection::NotActive(self.lifecycle.clone())));
+            return Some(Rejection::NotActive(self.lifecycle.clone()));
         }
-        if let Some(rejection) = self.check_format_level(now, &command.operation) {
-            return reply(&mut self.shared, request, Err(rejection));
-        }
-        self.appends.commands.insert(request, OwnCommand { command, stage: Stage::Queued });
-        self.appends.queued.push_back(request);
+        self.check_format_level(now, &command.operation)
     }
 
     /// Rejects an operation above the log's format level. The level itself may rise only when every member
@@ -316,25 +395,25 @@ impl Node {
                 continue;
             }
             // A request without a command was cancelled while it was queued.
-            let Some(own) = self.appends.commands.get_mut(&request) else { continue };
+            let Some(own) = self.appends.groups.get_mut(&request) else { continue };
             own.stage = Stage::Waiting(leader);
-            let command = own.command.clone();
-            if !self.enqueue(QueuedCommand { command, forwarded: false }) {
-                self.appends.complete(&mut self.shared, request, Err(Rejection::Backpressure));
+            let Some(group) = own.group.take() else { unreachable!("a queued group has its commands") };
+            if !self.enqueue(QueuedGroup { group, forwarded: false }) {
+                self.appends.reject(&mut self.shared, request, &Rejection::Backpressure);
             }
         }
     }
 
     /// Adds a command to the leader's queue. Returns false if the queue is full or this member does not lead.
-    pub(crate) fn enqueue(&mut self, queued: QueuedCommand) -> bool {
+    pub(crate) fn enqueue(&mut self, queued: QueuedGroup) -> bool {
         let Some(proposer) = &mut self.proposer else { return false };
         proposer.is_leading() && proposer.queue.add(queued)
     }
 
     /// Rejects commands that could not be read back unchanged from a batch, so that none of them reaches the
     /// log.
-    pub(crate) fn reject_unreadable(&mut self, slot: Slot, commands: Vec<Command>) {
-        for Command { origin, .. } in commands {
+    pub(crate) fn reject_unreadable(&mut self, slot: Slot, groups: Vec<Origin>) {
+        for origin in groups {
             self.shared.emit_notice(Notice::NotProposed { slot });
             self.reject_queued(origin, Rejection::Unreadable);
         }
@@ -346,36 +425,42 @@ impl Node {
             let ballot = self.proposer.as_ref().map_or(Ballot::ZERO, |proposer| proposer.ballot);
             self.reject_forward(origin, ballot, &rejection.to_string());
         } else {
-            self.appends.complete(&mut self.shared, origin.request, Err(rejection));
+            self.appends.reject(&mut self.shared, origin.request, &rejection);
         }
     }
 
-    /// Answers an applied command. The member that took it from its client does so. The leader also tells a
+    /// Answers an applied group. The member that took it from its client does so. The leader also tells a
     /// forwarding follower at once, before that one applies the slot.
-    pub(crate) fn complete_command(&mut self, outcome: CommandOutcome) {
-        let origin = outcome.origin;
+    pub(crate) fn complete_group(&mut self, outcomes: &[CommandOutcome]) {
+        let Some(&CommandOutcome { origin, .. }) = outcomes.first() else { return };
         if origin.member != self.shared.me {
-            return self.complete_forwarded_command(outcome);
+            return self.complete_forwarded_group(origin, outcomes);
         }
         // The request ids of an earlier process mean nothing to this one.
         if origin.incarnation == self.shared.incarnation {
             self.appends.note_request_accepted(origin.request);
-            self.appends.complete(&mut self.shared, origin.request, outcome.result.map_err(Rejection::from));
+            let results = outcomes.iter().map(|outcome| outcome.result.clone().map_err(Rejection::from));
+            self.appends.complete(&mut self.shared, origin.request, results);
         }
     }
 
-    /// Tells a follower the outcome of its command, if this member leads.
-    fn complete_forwarded_command(&mut self, CommandOutcome { origin, result }: CommandOutcome) {
+    /// Tells a follower the outcome of its group, if this member leads.
+    fn complete_forwarded_group(&mut self, origin: Origin, outcomes: &[CommandOutcome]) {
         let Some(proposer) = self.leading_proposer() else { return };
         let ballot = proposer.ballot;
         self.owe_watermark(origin.member);
-        let outcome = match result {
-            Ok(Reply::Appended { first, last, duplicate }) => {
+        let outcome = match *outcomes {
+            [CommandOutcome { result: Ok(Reply::Appended { first, last, duplicate }), .. }] => {
                 ForwardOutcome::Appended { first, last, duplicate }
             }
-            Ok(Reply::SessionOpened(session)) => ForwardOutcome::SessionOpened(session),
-            // The member that took the command answers it when it applies the slot.
-            Ok(_) | Err(_) => return,
+            [CommandOutcome { result: Ok(Reply::SessionOpened(session)), .. }] => {
+                ForwardOutcome::SessionOpened(session)
+            }
+            _ => match group::appended_range(outcomes) {
+                Some((first, last)) => ForwardOutcome::Appended { first, last, duplicate: false },
+                // The member that took the group answers it when it applies the slot.
+                None => return,
+            },
         };
         let Origin { member, incarnation, request } = origin;
         self.shared.send(member, ForwardReply { request, incarnation, ballot, outcome });
@@ -383,11 +468,13 @@ impl Node {
 
     /// Returns the queue of an ended leadership to its senders, since it was never proposed.
     pub(crate) fn return_queued_commands(&mut self, ballot: Ballot, queue: PendingCommands) {
-        for QueuedCommand { command, forwarded } in queue.into_commands() {
+        for QueuedGroup { group, forwarded } in queue.into_groups() {
+            let origin = group.origin();
             if forwarded {
-                self.reject_forward(command.origin, ballot, "leadership moved");
-            } else {
-                self.appends.requeue(command.origin.request);
+                self.reject_forward(origin, ballot, "leadership moved");
+            } else if let Some(own) = self.appends.groups.get_mut(&origin.request) {
+                own.group = Some(group);
+                self.appends.requeue(origin.request);
             }
         }
     }
@@ -396,7 +483,7 @@ impl Node {
     /// otherwise the outcome is unknown.
     pub(crate) fn handle_cancel(&mut self, request: RequestId) {
         self.reads.cancel(&mut self.shared, request, self.election.leader);
-        let Some(own) = self.appends.commands.remove(&request) else { return };
+        let Some(own) = self.appends.remove(request) else { return };
         let outcome = match own.stage {
             Stage::Queued => {
                 self.appends.compact_queue();
@@ -404,7 +491,7 @@ impl Node {
             }
             Stage::Waiting(_) => {
                 if let Some(proposer) = self.proposer.as_mut() {
-                    proposer.queue.cancel(&own.command);
+                    proposer.queue.cancel(request, own.size);
                 }
                 Rejection::NoLeader
             }
@@ -413,6 +500,6 @@ impl Node {
                 Rejection::OutcomeUnknown
             }
         };
-        reply(&mut self.shared, request, Err(outcome));
+        own.reject(&mut self.shared, &outcome);
     }
 }

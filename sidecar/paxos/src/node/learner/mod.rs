@@ -90,8 +90,8 @@ impl Node {
                 self.log_time_seen = Some(self.clock);
                 self.shared.disk.note_applied(added.len());
                 (first, time, entries, skipped) = (index, at, added, not_added);
-                for command in commands {
-                    self.complete_command(command);
+                for group in commands.chunk_by(|one, next| one.origin == next.origin) {
+                    self.complete_group(group);
                 }
             }
             Effect::Configuration { operation, result } => self.apply_configuration(operation, result),

@@ -1,68 +1,63 @@
 //! Commands that wait at the leader, and the batches that it forms of them.
 
 use super::window_budget::WindowBudget;
-use crate::bounds;
 use crate::io::Rejection;
-use crate::log::{Command, Operation, Origin, SystemState, Value, limits};
+use crate::log::{Command, Operation, Origin, SystemState, Value};
 use crate::node::Node;
+use crate::node::group::{Group, Size, groups_in};
 use crate::types::{Instant, RequestId, Slot, Time};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Maximum size of the commands in a leader's queue, in bytes as [`command_memory_bytes`] counts them.
+/// Maximum memory of the commands in a leader's queue, in bytes.
 const MAX_QUEUE_BYTES: usize = 64 << 20;
 
-/// Appends up to this size, in units of [`bounds::ITEM_BYTES`], are stored whole also if they will be rejected.
+/// Appends up to this size, in units of [`crate::bounds::ITEM_BYTES`], are stored whole also if they will be rejected.
 const MAX_UNSTRIPPED_ITEMS: usize = 4;
 
-/// A command that waits to be proposed.
+/// A group that waits to be proposed.
 #[derive(Debug)]
-pub(crate) struct QueuedCommand {
-    pub(crate) command: Command,
+pub(crate) struct QueuedGroup {
+    pub(crate) group: Group,
     /// Whether a follower forwarded it.
     pub(crate) forwarded: bool,
 }
 
-/// Approximate memory of a waiting command, in bytes. A command without a payload counts, too.
-fn command_memory_bytes(command: &Command) -> usize {
-    command.payload_bytes() + (bounds::REQUEST_ITEMS + command.entry_count()) * bounds::ITEM_BYTES
-}
-
-/// The commands that wait to be proposed, oldest first.
+/// The groups that wait to be proposed, oldest first.
 ///
-/// Cancelled commands are deleted lazily, since many may time out together and a search for each would be quadratic.
+/// Cancelled groups are deleted lazily, since many may time out together and a search for each would be quadratic.
 #[derive(Debug, Default)]
 pub(crate) struct PendingCommands {
-    commands: VecDeque<QueuedCommand>,
-    /// Total size of those that are not cancelled.
+    groups: VecDeque<QueuedGroup>,
+    /// Total memory of those that are not cancelled.
     bytes: usize,
-    /// The cancelled ones among `calls`, and their total size. It is at most `bytes`.
+    /// The cancelled ones among `groups`, and their total memory. It is at most `bytes`.
     cancelled: BTreeSet<RequestId>,
     cancelled_bytes: usize,
 }
 
 impl PendingCommands {
     pub(crate) fn is_empty(&self) -> bool {
-        self.commands.is_empty()
+        self.groups.is_empty()
     }
 
-    /// Adds a command. Returns false if the queue is full.
-    pub(crate) fn add(&mut self, queued: QueuedCommand) -> bool {
-        let bytes = command_memory_bytes(&queued.command);
+    /// Adds a group. Returns false if the queue is full.
+    pub(crate) fn add(&mut self, queued: QueuedGroup) -> bool {
+        let bytes = queued.group.size().memory_bytes;
         if self.bytes + bytes > MAX_QUEUE_BYTES {
             return false;
         }
         self.bytes += bytes;
-        self.commands.push_back(queued);
+        self.groups.push_back(queued);
         true
     }
 
-    /// Cancels a command of this member's own client, which must be in the queue.
-    pub(crate) fn cancel(&mut self, command: &Command) {
-        self.cancelled.insert(command.origin.request);
-        self.bytes -= command_memory_bytes(command);
-        self.cancelled_bytes += command_memory_bytes(command);
+    /// Cancels a group of this member's own client, which must be in the queue.
+    pub(crate) fn cancel(&mut self, request: RequestId, size: Size) {
+        self.cancelled.insert(request);
+        self.bytes -= size.memory_bytes;
+        self.cancelled_bytes += size.memory_bytes;
         if self.cancelled_bytes > self.bytes {
             self.delete_cancelled();
         }
@@ -70,56 +65,70 @@ impl PendingCommands {
 
     fn delete_cancelled(&mut self) {
         let cancelled = core::mem::take(&mut self.cancelled);
-        // Request ids are unique only within a member, so a forwarded command may have the id of a cancelled one.
-        self.commands
-            .retain(|queued| queued.forwarded || !cancelled.contains(&queued.command.origin.request));
+        // Request ids are unique only within a member, so a forwarded group may have the id of a cancelled one.
+        self.groups.retain(|queued| queued.forwarded || !cancelled.contains(&queued.group.origin().request));
         self.cancelled_bytes = 0;
     }
 
     /// Extends the checks of conditions and keys to the applied state, before the conflict window has moved past them.
     fn refresh_checks(&mut self, system: &SystemState) {
-        for queued in &mut self.commands {
-            if let Some(append) = queued.command.operation.as_append_mut() {
+        for operation in self.groups.iter_mut().flat_map(|queued| queued.group.operations_mut()) {
+            if let Some(append) = operation.as_append_mut() {
                 system.refresh_check(append);
             }
         }
     }
 
-    /// Removes the commands that fit into one slot, and returns them with their number of terms.
+    /// Removes the groups that fit into one slot, and returns their commands with their number of terms.
     fn take_batch(&mut self, max_terms: usize) -> (Vec<Command>, usize) {
-        let (mut commands, mut bytes, mut entries, mut terms) = (Vec::new(), 0, 0, 0);
-        while let Some(queued) = self.commands.front() {
-            if !queued.forwarded && self.cancelled.remove(&queued.command.origin.request) {
-                self.cancelled_bytes -= command_memory_bytes(&queued.command);
-                self.commands.pop_front();
+        let (mut commands, mut total) = (Vec::new(), Size::default());
+        while let Some(queued) = self.groups.front() {
+            let size = queued.group.size();
+            if !queued.forwarded && self.cancelled.remove(&queued.group.origin().request) {
+                self.cancelled_bytes -= size.memory_bytes;
+                self.groups.pop_front();
                 continue;
             }
-            let (payload, size) = (queued.command.payload_bytes(), command_memory_bytes(&queued.command));
-            bytes += payload;
-            entries += queued.command.entry_count().max(1);
-            let own_terms = queued.command.operation.as_append().map_or(0, |append| append.term_count());
-            let is_full = bytes > limits::BATCH_BYTES
-                || entries > limits::BATCH_ENTRIES
-                || terms + own_terms > max_terms;
-            // The first command is always taken, or one that exceeds a limit by itself would block the queue.
-            if is_full && !commands.is_empty() {
+            // The first group is always taken, or one that exceeds a limit by itself would block the queue.
+            if !total.plus(size).fits_batch(max_terms) && !commands.is_empty() {
                 break;
             }
-            terms += own_terms;
-            let Some(queued) = self.commands.pop_front() else { break };
-            self.bytes -= size;
-            commands.push(queued.command);
+            total = total.plus(size);
+            let Some(queued) = self.groups.pop_front() else { break };
+            self.bytes -= size.memory_bytes;
+            if commands.is_empty() {
+                commands = queued.group.into_commands();
+            } else {
+                commands.extend(queued.group.into_commands());
+            }
         }
         if self.cancelled_bytes > self.bytes {
             self.delete_cancelled();
         }
-        (commands, terms)
+        (commands, total.terms)
     }
 
-    pub(crate) fn into_commands(mut self) -> VecDeque<QueuedCommand> {
+    pub(crate) fn into_groups(mut self) -> VecDeque<QueuedGroup> {
         self.delete_cancelled();
-        self.commands
+        self.groups
     }
+}
+
+/// Removes each group in which `check` rejects a command, and returns those groups' origins with the reasons.
+fn remove_groups(
+    commands: &mut Vec<Command>,
+    check: impl Fn(&Command) -> Option<Rejection>,
+) -> Vec<(Origin, Rejection)> {
+    let mut rejected = Vec::new();
+    for group in groups_in(commands) {
+        rejected.extend(group.iter().find_map(&check).map(|rejection| (group[0].origin, rejection)));
+    }
+    if !rejected.is_empty() {
+        let key = |origin: &Origin| (origin.member, origin.incarnation, origin.request);
+        let origins: BTreeSet<_> = rejected.iter().map(|(origin, _)| key(origin)).collect();
+        commands.retain(|command| !origins.contains(&key(&command.origin)));
+    }
+    rejected
 }
 
 impl Node {
@@ -142,10 +151,10 @@ impl Node {
         if encoded.is_none()
             && let Value::Batch { commands, .. } = &mut batch
         {
-            // The check on arrival should have rejected one of the commands. Reject only that one.
-            let (good, bad) = core::mem::take(commands).into_iter().partition(Command::is_readable);
-            *commands = good;
-            self.reject_unreadable(slot, bad);
+            // The check on arrival should have rejected one of the commands. Reject only its group.
+            let bad =
+                remove_groups(commands, |command| (!command.is_readable()).then_some(Rejection::Unreadable));
+            self.reject_unreadable(slot, bad.into_iter().map(|(origin, _)| origin).collect());
             encoded = batch.encode_and_decode();
         }
         let Value::Batch { commands, .. } = &batch else { return None };
@@ -153,12 +162,11 @@ impl Node {
             return None;
         }
         if encoded.is_none() {
-            let commands = commands.clone();
-            self.reject_unreadable(slot, commands);
+            self.reject_unreadable(slot, groups_in(commands).map(|group| group[0].origin).collect());
             return None;
         }
         let me = self.shared.me;
-        for command in commands.iter().filter(|command| command.origin.member == me) {
+        for command in groups_in(commands).map(|group| &group[0]).filter(|first| first.origin.member == me) {
             self.appends.note_proposed(command.origin.request, ballot);
             inject!(AcknowledgedEarly, {
                 let tail = self.shared.last_index();
@@ -180,19 +188,10 @@ impl Node {
     /// Removes the commands that may not be proposed: those above the log's format level, and appends that no quorum has
     /// space for.
     fn remove_rejected(&self, now: Instant, commands: &mut Vec<Command>) -> Vec<(Origin, Rejection)> {
-        let mut rejected = Vec::new();
-        let check = |command: &Command| match self.shared.space.rejects(&command.operation) {
+        remove_groups(commands, |command| match self.shared.space.rejects(&command.operation) {
             true => Some(Rejection::QuorumFull),
             false => self.check_format_level(now, &command.operation),
-        };
-        commands.retain(|command| match check(command) {
-            Some(rejection) => {
-                rejected.push((command.origin, rejection));
-                false
-            }
-            None => true,
-        });
-        rejected
+        })
     }
 
     /// The time for the next entries: that of the wall clock, but not before the newest entry's, since a

@@ -1,9 +1,10 @@
 //! The leader's side of forwarded commands: each is taken once, in the order of its sequence number.
 
-use super::batches::QueuedCommand;
-use crate::log::{Command, Origin};
+use super::batches::QueuedGroup;
+use crate::log::Origin;
 use crate::messages::{Forward, ForwardOutcome, ForwardReply, ForwardsTaken};
 use crate::node::Node;
+use crate::node::group::Group;
 use crate::types::{Ballot, MemberId, RequestId};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -65,11 +66,9 @@ impl Node {
     }
 
     fn accept_forwarded_command(&mut self, origin: Origin, ballot: Ballot, command: Bytes) {
-        let is_queued = match Command::decode(command) {
+        let is_queued = match Group::decode(command) {
             // The origin decides who gets the response, so a peer may forward only its own commands.
-            Ok(command) if command.origin == origin => {
-                self.enqueue(QueuedCommand { command, forwarded: true })
-            }
+            Ok(group) if group.origin() == origin => self.enqueue(QueuedGroup { group, forwarded: true }),
             _ => false,
         };
         if !is_queued {

@@ -13,7 +13,7 @@ pub(crate) mod retention;
 pub(crate) mod slow_leader;
 pub(crate) mod stall;
 mod watermarks;
-mod window_budget;
+pub(crate) mod window_budget;
 
 use super::Node;
 use crate::log::{Configuration, Value};

@@ -26,6 +26,7 @@ mod caches;
 mod claims;
 mod deaths;
 mod demotion;
+mod groups;
 mod holds;
 mod jobs;
 mod locks;
@@ -54,6 +55,7 @@ pub(crate) struct Models {
     pub(crate) schedules: schedules::ScheduleModel,
     pub(crate) locks: locks::LockModel,
     pub(crate) archive: archive::ArchiveModel,
+    pub(crate) groups: groups::Groups,
     appends: appends::AppendModel,
     claims: claims::ClaimModel,
     deaths: deaths::DeathModel,

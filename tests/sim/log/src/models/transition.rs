@@ -36,8 +36,12 @@ pub(crate) struct AppliedCommand<'a> {
 }
 
 impl<'a> AppliedCommand<'a> {
-    pub(crate) fn new(command: &'a Command, outcome: &'a CommandOutcome) -> AppliedCommand<'a> {
-        let request = original_request(command.origin.request);
+    pub(crate) fn new(
+        attempt: RequestId,
+        command: &'a Command,
+        outcome: &'a CommandOutcome,
+    ) -> AppliedCommand<'a> {
+        let request = original_request(attempt);
         AppliedCommand { request, operation: &command.operation, result: &outcome.result }
     }
 }

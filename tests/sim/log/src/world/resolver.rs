@@ -74,6 +74,9 @@ impl World {
         attempt: RequestId,
         outcome: Result<Reply, Rejection>,
     ) -> Result<(), Violation> {
+        if let (Err(Rejection::Invalid(_)), Some(models)) = (&outcome, &mut self.reference.models) {
+            models.groups.leave_out(attempt);
+        }
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         let is_undecided = outcome == Err(Rejection::State(ApplyError::Recheck));
         match member.resolver.appends.complete(attempt, is_undecided, || RequestId(attempt.0 + ATTEMPT_STEP))
@@ -131,7 +134,7 @@ impl World {
         for claim in std::mem::take(&mut member.resolver.claims) {
             steps.push(self.resolve_claim(id, &claim));
         }
-        steps.into_iter().try_for_each(|step| self.take_step(id, step))?;
+        self.take_steps(id, steps)?;
         self.start_searches(id);
         Ok(true)
     }
@@ -174,18 +177,27 @@ impl World {
     }
 
     fn take_step(&mut self, id: MemberId, step: Step) -> Result<(), Violation> {
-        match step {
-            Step::Propose { request, operation } => {
-                if request.0 >= ATTEMPT_STEP {
-                    self.coverage.count_rule(Rule::Resubmitted);
+        self.take_steps(id, vec![step])
+    }
+
+    /// A simulated client has one request in flight, so the proposals that are ready together stand in for a client's group.
+    fn take_steps(&mut self, id: MemberId, steps: Vec<Step>) -> Result<(), Violation> {
+        let mut proposals = Vec::new();
+        for step in steps {
+            match step {
+                Step::Propose { request, operation } => {
+                    if request.0 >= ATTEMPT_STEP {
+                        self.coverage.count_rule(Rule::Resubmitted);
+                    }
+                    proposals.push((request, operation));
                 }
-                self.propose(id, request, operation)
-            }
-            Step::Reply { request, outcome } => {
-                self.finish_request_locally(id, request, &outcome)?;
-                self.respond(id, request, &outcome.map_err(Rejection::from).into())
+                Step::Reply { request, outcome } => {
+                    self.finish_request_locally(id, request, &outcome)?;
+                    self.respond(id, request, &outcome.map_err(Rejection::from).into())?;
+                }
             }
         }
+        self.propose(id, proposals)
     }
 }
 

@@ -3,6 +3,7 @@
 use super::World;
 use crate::action::Actor;
 use crate::clocks::{Clocks, SPANS};
+use crate::coverage::Rule;
 use crate::faults::Fault;
 use crate::files::LogView;
 use crate::mix::Mix;
@@ -170,6 +171,15 @@ impl World {
             };
         let is_late = !workloads.is_healed && random.chance(rate);
         let longest = Duration::from_millis(if is_late { random.one_of(&LONGEST_DELAYS) } else { 0 });
+        let mut propose_at = self.now + random.below(nanos(longest));
+        // A late append joins one that is already held, so that they reach the core as a group.
+        let holds_append = |other: &&InFlight| other.held.as_ref().and_then(Operation::as_append).is_some();
+        if let Some(other) = member.resolver.in_flight.values().find(holds_append)
+            && is_late
+            && operation.as_append().is_some()
+        {
+            propose_at = other.propose_at;
+        }
         let in_flight = InFlight {
             sender,
             queue: if let Operation::Queue(operation) = &operation {
@@ -177,7 +187,7 @@ impl World {
             } else {
                 None
             },
-            propose_at: self.now + random.below(nanos(longest)),
+            propose_at,
             deadline: self.now + nanos(REQUEST_TIMEOUT),
             held: None,
         };
@@ -187,21 +197,31 @@ impl World {
         self.submit(id, request, operation)
     }
 
-    /// Passes a resolved request to the core, unless it is to be late.
+    /// Passes resolved requests to the core as a group, except those that are to be late.
     pub(super) fn propose(
         &mut self,
         id: MemberId,
-        attempt: RequestId,
-        operation: Operation,
+        proposals: Vec<(RequestId, Operation)>,
     ) -> Result<(), Violation> {
-        let in_flight =
-            self.members.get_mut(&id).and_then(|member| member.resolver.in_flight.get_mut(&attempt));
-        if let Some(late) = in_flight.filter(|request| request.propose_at > self.now) {
-            late.held = Some(operation);
-            self.coverage.count_fault(Fault::LateProposal);
-            return Ok(());
+        let mut group = Vec::new();
+        for (attempt, operation) in proposals {
+            let in_flight =
+                self.members.get_mut(&id).and_then(|member| member.resolver.in_flight.get_mut(&attempt));
+            match in_flight.filter(|request| request.propose_at > self.now) {
+                Some(late) => {
+                    late.held = Some(operation);
+                    self.coverage.count_fault(Fault::LateProposal);
+                }
+                None => group.push((attempt, operation)),
+            }
         }
-        self.input(id, Input::Command { request: attempt, operation })
+        if group.windows(2).any(|pair| pair.iter().all(|(_, operation)| operation.as_append().is_some())) {
+            self.coverage.count_rule(Rule::Grouped);
+        }
+        if let Some(models) = &mut self.reference.models {
+            models.groups.record(&Vec::from_iter(group.iter().map(|(request, _)| *request)));
+        }
+        if group.is_empty() { Ok(()) } else { self.input(id, Input::Group(group)) }
     }
 
     /// Proposes the late requests whose time has come, and cancels those that have timed out.
@@ -219,7 +239,7 @@ impl World {
             true
         });
         expired.into_iter().try_for_each(|request| self.cancel_request(id, request))?;
-        due.into_iter().try_for_each(|(request, operation)| self.propose(id, request, operation))
+        self.propose(id, due)
     }
 
     /// Takes the core's response, if the request is one of a workload.

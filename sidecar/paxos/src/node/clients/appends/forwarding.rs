@@ -5,6 +5,7 @@ use crate::bounds::{ITEM_BYTES, REQUEST_ITEMS};
 use crate::io::Rejection;
 use crate::log::Reply;
 use crate::messages::{Forward, ForwardOutcome, ForwardReply, ForwardsTaken};
+use crate::node::group::Group;
 use crate::node::shared::Shared;
 use crate::types::{Ballot, Instant, RequestId};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -39,22 +40,24 @@ impl Appends {
             // Commands that were forwarded under another ballot are settled by its successor's LeaderStart.
             (self.abandoned, self.abandoned_bytes) = (BTreeMap::new(), 0);
             self.abandoned_sequences.clear();
-            (self.in_flight, self.in_flight_bytes) = (VecDeque::new(), 0);
+            (self.in_flight, self.in_flight_bytes, self.in_flight_commands) = (VecDeque::new(), 0, 0);
         }
         // No client waits for an abandoned command, so only this limit bounds their memory.
         let abandoned_memory = self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES;
         if abandoned_memory > MAX_ABANDONED_BYTES {
-            return self.complete(shared, request, Err(Rejection::Backpressure));
+            return self.reject(shared, request, &Rejection::Backpressure);
         }
-        let Some(own) = self.commands.get_mut(&request) else { return };
+        let Some(own) = self.groups.get_mut(&request) else { return };
+        let Some(group) = &own.group else { unreachable!("a queued group has its commands") };
         let sequence = match self.forwarded {
             Some((ballot, sequence)) if ballot == leader => sequence + 1,
             _ => 1,
         };
         self.forwarded = Some((leader, sequence));
         own.stage = Stage::Forwarded { ballot: leader, sequence };
-        let command = own.command.encode();
-        self.in_flight.push_back(InFlight { sequence, bytes: command.len(), sent: now });
+        let (command, commands) = (group.encode(), own.requests.len());
+        self.in_flight.push_back(InFlight { sequence, bytes: command.len(), commands, sent: now });
+        self.in_flight_commands += commands;
         self.in_flight_bytes += command.len();
         shared.send(leader.member, Forward { request, ballot: leader, sequence, command });
     }
@@ -103,11 +106,13 @@ impl Appends {
                 again.push((*sequence, *request, command.clone()));
             }
         }
-        for (request, own) in &self.commands {
+        for (request, own) in &self.groups {
             if let Some(sequence) = self.sequence_of(own)
                 && late.contains(&sequence)
             {
-                again.push((sequence, *request, own.command.encode()));
+                again.extend(
+                    own.group.as_ref().map(Group::encode).map(|command| (sequence, *request, command)),
+                );
             }
         }
         again.sort_unstable_by_key(|(sequence, _, _)| *sequence);
@@ -144,24 +149,31 @@ impl Appends {
         if self.is_forwarding_under(under) {
             self.note_request_accepted(request);
         }
-        let Some(Stage::Forwarded { ballot, .. }) = self.commands.get(&request).map(|own| own.stage) else {
-            return;
-        };
-        let outcome = match outcome {
-            ForwardOutcome::Appended { first, last, duplicate } => {
-                Ok(Reply::Appended { first, last, duplicate })
+        let Some(own) = self.groups.get(&request) else { return };
+        let (Stage::Forwarded { ballot, .. }, Some(group)) = (own.stage, &own.group) else { return };
+        match outcome {
+            ForwardOutcome::Appended { first, last, duplicate } if own.requests.len() == 1 => {
+                self.complete(shared, request, [Ok(Reply::Appended { first, last, duplicate })]);
             }
-            ForwardOutcome::SessionOpened(session) => Ok(Reply::SessionOpened(session)),
+            ForwardOutcome::Appended { first, last, .. } => {
+                if let Some(replies) = group.split_range(first, last) {
+                    self.complete(shared, request, replies.into_iter().map(Ok));
+                }
+            }
+            ForwardOutcome::SessionOpened(session) => {
+                self.complete(shared, request, [Ok(Reply::SessionOpened(session))]);
+            }
             // A late rejection by an earlier leader says nothing about the attempt in progress.
-            ForwardOutcome::Rejected(_) if ballot != under => return,
+            ForwardOutcome::Rejected(_) if ballot != under => {}
             ForwardOutcome::Rejected(_) if leader == Some(ballot) && shared.space.quorum_full => {
-                Err(Rejection::QuorumFull)
+                self.reject(shared, request, &Rejection::QuorumFull);
             }
-            // The leader's queue is full: the command was not proposed.
-            ForwardOutcome::Rejected(_) if leader == Some(ballot) => Err(Rejection::Backpressure),
-            // The command was not proposed, so it waits for the next leader.
-            ForwardOutcome::Rejected(_) => return self.requeue(request),
-        };
-        self.complete(shared, request, outcome);
+            // The leader's queue is full: the group was not proposed.
+            ForwardOutcome::Rejected(_) if leader == Some(ballot) => {
+                self.reject(shared, request, &Rejection::Backpressure);
+            }
+            // The group was not proposed, so it waits for the next leader.
+            ForwardOutcome::Rejected(_) => self.requeue(request),
+        }
     }
 }
