@@ -44,9 +44,11 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Measure everything on the page about etcd and NATS, in about 20 minutes. Run it at the top of the repository.
+    /// Compare many workloads with etcd and NATS, and measure how costs grow, in about 20 minutes. Run it at the top of the repository.
     All(all::Options),
-    /// Compare commands, appends and scans with PostgreSQL and Kafka. Run it at the top of the repository.
+    /// Measure the page of results, in about 38 minutes. Run it at the top of the repository.
+    Results(applications::Options),
+    /// Measure the rows of `results` and many more, in more than an hour. Run it at the top of the repository.
     Applications(applications::Options),
     /// Append with concurrent clients.
     Append(AppendOptions),
@@ -56,7 +58,7 @@ enum Command {
     Compare(compare::Options),
     /// Compare the proxy with a member's own socket and with NATS over TLS, and measure the effect of hostile connections.
     Remote(compare::remote::Options),
-    /// Write docs/reference/benchmarks from the report: tables and plots. All results must be of one commit.
+    /// Write the report into docs/reference/benchmarks, the README and the sizing guide.
     Page,
     /// Start three sidecars, kill the leader repeatedly, and measure how long writers wait.
     FailOver(fail_over::Options),
@@ -95,6 +97,7 @@ async fn run_step(arguments: Vec<String>) -> anyhow::Result<()> {
 async fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::All(options) => all::run(options, run_step).await,
+        Command::Results(options) => applications::run_for_page(options).await,
         Command::Applications(options) => applications::run(&options).await,
         Command::Append(options) => load::append(&options).await?.print(options.load.output),
         Command::Read(options) => load::read(&options).await?.print(options.load.output),

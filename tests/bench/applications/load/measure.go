@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -42,6 +41,8 @@ type result struct {
 	Operations int `json:"operations"`
 	// StreamLength is the mean number of entries that a load returned.
 	StreamLength float64 `json:"stream_length,omitempty"`
+	// Only a closed loop has a timeline.
+	Timeline *timeline `json:"timeline,omitempty"`
 }
 
 // payloads are copies of the template with a random UUID and random digits. They repeat after 16 MB, which is far more than
@@ -95,19 +96,17 @@ func forEach(count int, step func(number int) error) error {
 func closedLoop(request func(client int) error) (result, error) {
 	begin := time.Now().Add(*warmUp)
 	end := begin.Add(*duration)
-	latencies := make([][]time.Duration, *clients)
+	responses := newRecorder(begin, *duration)
 	var requests atomic.Int64
 	var group errgroup.Group
-	for client := range latencies {
+	for client := range *clients {
 		group.Go(func() error {
 			for sent := time.Now(); sent.Before(end); requests.Add(1) {
 				if err := request(client); err != nil {
 					return err
 				}
 				now := time.Now()
-				if now.After(begin) && now.Before(end) {
-					latencies[client] = append(latencies[client], now.Sub(sent))
-				}
+				responses.add(sent, now)
 				sent = now
 			}
 			return nil
@@ -116,14 +115,8 @@ func closedLoop(request func(client int) error) (result, error) {
 	if err := group.Wait(); err != nil {
 		return result{}, err
 	}
-	all := slices.Concat(latencies...)
-	measured := result{Rate: float64(len(all)**batch) / duration.Seconds(), Operations: int(requests.Load()) * *batch}
-	if len(all) == 0 {
-		// A stall: the requests in flight took at least this long.
-		all = append(all, *duration)
-	}
-	slices.Sort(all)
-	measured.P50, measured.P99 = all[len(all)/2].Seconds()*1e3, all[len(all)*99/100].Seconds()*1e3
+	measured := responses.result(*batch)
+	measured.Operations = int(requests.Load()) * *batch
 	return measured, nil
 }
 

@@ -11,15 +11,17 @@ const ENTRY_BYTES: u64 = 122;
 pub(super) const SMALL_FILE_ENTRIES: u64 = 400;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum DataSet {
+pub(crate) enum DataSet {
     /// Streams, with the usual budget.
     Streams,
     /// The same streams, with a budget into which they fit.
     CachedStreams,
     /// Streams that are several times larger than the small budget.
     ColdStreams,
-    /// Plain entries for a scan, and then as many tagged ones.
+    /// Plain entries for a scan, and then as many tagged ones. It is empty if no scan is measured.
     Log,
+    /// Nothing, and no tagged entries later: their seals would reach into the next turn.
+    PlainLog,
     /// Streams in two history files. The budget is small, since a cached stream needs no file.
     FewFiles,
     /// The same streams in many history files.
@@ -28,9 +30,9 @@ pub(super) enum DataSet {
 
 impl DataSet {
     /// The memory budget in MiB.
-    pub(super) fn budget(self, sizes: &Sizes) -> u64 {
+    pub(crate) fn budget(self, sizes: &Sizes) -> u64 {
         match self {
-            DataSet::Streams | DataSet::Log => sizes.budget,
+            DataSet::Streams | DataSet::Log | DataSet::PlainLog => sizes.budget,
             DataSet::CachedStreams => LARGE_BUDGET,
             DataSet::ColdStreams | DataSet::FewFiles | DataSet::ManyFiles => sizes.small_budget,
         }
@@ -38,7 +40,7 @@ impl DataSet {
 
     pub(super) fn streams(self, sizes: &Sizes) -> u64 {
         match self {
-            DataSet::Streams | DataSet::CachedStreams | DataSet::Log => sizes.streams,
+            DataSet::Streams | DataSet::CachedStreams | DataSet::Log | DataSet::PlainLog => sizes.streams,
             DataSet::ColdStreams => {
                 ((sizes.cold_factor * sizes.small_budget) << 20).div_ceil(STREAM_LENGTH * ENTRY_BYTES)
             }

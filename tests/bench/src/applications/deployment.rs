@@ -1,19 +1,25 @@
 //! The servers of one system with one data set, and a measurement on them.
 
-use super::data::DataSet;
+use super::data::{DataSet, STREAM_LENGTH};
 use super::loader::Loader;
 use super::plan::{Load, System, Workload};
-use super::results::Measurement;
-use super::stages::{Sampler, StageTime};
+use super::results::{LoadResult, Measurement, SampledTurn};
+use super::stages::Sampler;
+use super::timeline::{SealWatch, TICK};
 use super::{Options, kafka};
-use crate::cluster::{Cluster, children, member_id, poll_until, temp_dir, usage, usage_with_children};
+use crate::cluster::{
+    Cluster, bytes_on_disk, children, member_id, poll_until, temp_dir, usage, usage_with_children,
+};
+use crate::compare::peers::Peers;
 use crate::compare::postgres;
 use crate::compare::server::Servers;
 use crate::disturbance::Ticks;
+use crate::measure::{LoadStats, quantiles_argument};
 use crate::profile::Profile;
-use crate::report::stdout_of;
+use crate::report::{self, stdout_of};
+use anyhow::{Context, ensure};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use synod_client::Consistency;
@@ -47,7 +53,47 @@ const MIB: f64 = (1 << 20) as f64;
 
 enum Processes {
     Synod(Box<Cluster>),
-    Peer { servers: Servers, dir: tempfile::TempDir },
+    Peer {
+        servers: Servers,
+        dir: tempfile::TempDir,
+    },
+    /// etcd or NATS. Their load program is that of tests/bench/peers.
+    Raft(Box<Peers>, report::System),
+}
+
+/// The first word with a digit in what a program prints for `--version`.
+fn version_of(program: &Path) -> String {
+    let banner = stdout_of(&program.to_string_lossy(), &["--version"]);
+    let version = banner.split_whitespace().find(|word| word.contains(|c: char| c.is_ascii_digit()));
+    version.unwrap_or_default().trim_start_matches('v').to_owned()
+}
+
+/// Starts etcd or NATS. Also returns its name and version.
+async fn start_raft(options: &Options, system: System) -> anyhow::Result<(Processes, String)> {
+    let programs = options.peers.as_deref().context("pass --peers, or --without etcd,nats")?;
+    let (peer, name, server) = match system {
+        System::Etcd => (report::System::Etcd, "etcd", "server"),
+        _ => (report::System::Nats, "NATS", "nats-server"),
+    };
+    let peers = Peers::start(programs, options.setup.dir(), &[peer]).await?;
+    Ok((Processes::Raft(Box::new(peers), peer), format!("{name} {}", version_of(&programs.join(server)))))
+}
+
+/// Appends to etcd or NATS. Also returns the CPU time of the load program, in seconds.
+async fn load_raft(peers: &Peers, peer: report::System, flags: &str) -> anyhow::Result<(LoadResult, f64)> {
+    let (name, servers) = peers.of(peer)?;
+    let flags = format!("{flags} -quantiles={}", quantiles_argument());
+    let printed = peers.load(name, &servers.addresses, &Vec::from_iter(flags.split_whitespace())).await?;
+    let stats: LoadStats = serde_json::from_str(&printed)?;
+    ensure!(stats.failed == 0, "{} requests have failed", stats.failed);
+    let load = LoadResult {
+        per_second: stats.rate(),
+        p50_ms: stats.millis(0.5),
+        p99_ms: stats.millis(0.99),
+        operations: stats.all,
+        ..LoadResult::default()
+    };
+    Ok((load, stats.cpu_us as f64 / 1e6))
 }
 
 pub(super) struct Deployment<'a> {
@@ -55,8 +101,8 @@ pub(super) struct Deployment<'a> {
     pub(super) system: System,
     /// The executable, if the system is Synod or its baseline.
     pub(super) sidecar: PathBuf,
-    /// The name and version of any other system.
-    pub(super) version: Option<String>,
+    /// The name and version of the system.
+    pub(super) version: String,
     data: DataSet,
     profile: Profile,
     /// By the name of the program.
@@ -70,7 +116,6 @@ pub(super) struct Deployment<'a> {
 struct Counters {
     each_server_cpu: Vec<f64>,
     compiler_cpu: f64,
-    client_cpu: f64,
     syncs: u64,
     messages: u64,
 }
@@ -91,26 +136,25 @@ impl<'a> Deployment<'a> {
         let (processes, version) = match system {
             System::Synod | System::Baseline => {
                 let setup = setup.with_profile(profile).with_memory_budget(budget).with_open_ports();
-                (Processes::Synod(Box::new(Cluster::start(&setup).await?)), None)
+                let name = if system == System::Baseline { "the baseline" } else { "Synod" };
+                let version = format!("{name} {}", version_of(setup.program()));
+                (Processes::Synod(Box::new(Cluster::start(&setup).await?)), version)
             }
             System::Postgres => {
                 let programs = options.postgres()?;
-                let banner = stdout_of(&programs.join("postgres").to_string_lossy(), &["--version"]);
-                let version = format!("PostgreSQL {}", banner.split(' ').nth(2).unwrap_or_default());
+                let version = format!("PostgreSQL {}", version_of(&programs.join("postgres")));
                 let buffers = format!("shared_buffers={budget}MB");
                 let settings = [POSTGRES_SETTINGS, &[buffers.as_str()]].concat();
                 let (servers, dir) =
                     postgres::start(programs, setup.dir(), POSTGRES_STANDBYS, &settings, profile).await?;
-                (Processes::Peer { servers, dir }, Some(version))
+                (Processes::Peer { servers, dir }, version)
             }
             System::Kafka | System::KafkaSynced => {
                 let (jars, dir) = (options.programs.join("kafka"), temp_dir(setup.dir())?);
                 let version = kafka::version(&jars)?;
-                (
-                    Processes::Peer { servers: kafka::start(&jars, dir.path(), profile).await?, dir },
-                    Some(version),
-                )
+                (Processes::Peer { servers: kafka::start(&jars, dir.path(), profile).await?, dir }, version)
             }
+            System::Etcd | System::Nats => start_raft(options, system).await?,
         };
         let mut deployment = Deployment {
             options,
@@ -131,7 +175,7 @@ impl<'a> Deployment<'a> {
     pub(super) fn cluster(&self) -> Option<&Cluster> {
         match &self.processes {
             Processes::Synod(cluster) => Some(cluster),
-            Processes::Peer { .. } => None,
+            _ => None,
         }
     }
 
@@ -140,6 +184,10 @@ impl<'a> Deployment<'a> {
             Processes::Synod(cluster) => cluster.members.iter().map(|member| member.process()).collect(),
             Processes::Peer { servers, .. } => {
                 servers.servers.iter().map(|server| server.process()).collect()
+            }
+            Processes::Raft(peers, peer) => {
+                let servers = peers.of(*peer).into_iter().flat_map(|(_, servers)| &servers.servers);
+                servers.map(|server| server.process()).collect()
             }
         }
     }
@@ -164,7 +212,10 @@ impl<'a> Deployment<'a> {
     /// Leaves the machine to another system. Background work that remains continues in this system's next turn, and its dirty
     /// pages are written now.
     pub(super) fn suspend(&self) {
-        self.signal("STOP");
+        // A suspension would cost NATS an election of several seconds. Both it and etcd are nearly idle without load.
+        if !matches!(self.processes, Processes::Raft(..)) {
+            self.signal("STOP");
+        }
         stdout_of("sync", &[]);
     }
 
@@ -215,11 +266,10 @@ impl<'a> Deployment<'a> {
         self.process_ids().iter().map(|process| usage(process).resident as f64 / MIB).fold(0.0, f64::max)
     }
 
-    fn counters(&self, loader: &Loader) -> anyhow::Result<Counters> {
+    fn counters(&self) -> anyhow::Result<Counters> {
         Ok(Counters {
             each_server_cpu: self.each_server_cpu(),
             compiler_cpu: self.process_ids().iter().map(|process| kafka::compiler_cpu(process)).sum(),
-            client_cpu: loader.cpu(),
             syncs: self.profile.delayed_syncs()?,
             messages: crate::relay::delayed_messages(),
         })
@@ -233,23 +283,54 @@ impl<'a> Deployment<'a> {
         }
     }
 
-    /// Runs a load, and counts the seals that end meanwhile.
-    async fn count_seals<T>(
+    /// Runs a load, adds the periods of seals to its timeline, and counts the seals that end meanwhile.
+    async fn watch_seals(
         &self,
-        load: impl Future<Output = anyhow::Result<T>>,
-    ) -> anyhow::Result<(T, u32)> {
+        load: impl Future<Output = anyhow::Result<LoadResult>>,
+    ) -> anyhow::Result<(LoadResult, u32)> {
         const SEALED: &str = "synod_history_sealed_index";
+        let Some(cluster) = self.cluster() else { return Ok((load.await?, 0)) };
         let mut load = std::pin::pin!(load);
         let (mut sealed, mut seals) = (self.metric(SEALED).await?, 0);
+        let (mut watch, mut counted) = (SealWatch::default(), Instant::now());
         loop {
-            let outcome = timeout(SEAL_POLL_INTERVAL, &mut load).await;
-            let now_sealed = self.metric(SEALED).await?;
-            seals += u32::from(now_sealed > sealed);
-            sealed = now_sealed;
+            let outcome = timeout(TICK, &mut load).await;
+            watch.poll(cluster.members.iter().map(|member| member.dir.as_path()));
+            if outcome.is_ok() || counted.elapsed() >= SEAL_POLL_INTERVAL {
+                let now_sealed = self.metric(SEALED).await?;
+                seals += u32::from(now_sealed > sealed);
+                (sealed, counted) = (now_sealed, Instant::now());
+            }
             if let Ok(result) = outcome {
-                return Ok((result?, seals));
+                let mut load = result?;
+                load.timeline.set_seals(&watch);
+                return Ok((load, seals));
             }
         }
+    }
+
+    /// Runs the load program of a workload. Also returns its CPU time in seconds, and the number of seals.
+    async fn load(
+        &mut self,
+        system: System,
+        work: &Workload,
+        tuning: &str,
+        seconds: f64,
+    ) -> anyhow::Result<(LoadResult, f64, u32)> {
+        let limit = LOAD_TIMEOUT + Duration::from_secs_f64(seconds);
+        if let Processes::Raft(peers, peer) = &self.processes {
+            let flags = format!("-clients={} -seconds={seconds} {tuning}", work.clients);
+            let (load, cpu) = timeout(limit, load_raft(peers, *peer, &flags)).await??;
+            return Ok((load, cpu, 0));
+        }
+        let (program, flags) = self.invocation(system, work.load);
+        let flags = format!("{flags} -clients={} -duration={seconds}s {tuning}", work.clients);
+        let mut loader = self.take_loader(program)?;
+        let cpu_before = loader.cpu();
+        let (load, seals) = self.watch_seals(loader.run(&flags, limit)).await?;
+        let cpu = loader.cpu() - cpu_before;
+        self.loaders.insert(program, loader);
+        Ok((load, cpu, seals))
     }
 
     /// The caller puts the loader back if it succeeds, so one that has failed is replaced.
@@ -267,6 +348,7 @@ impl<'a> Deployment<'a> {
                 cluster.members.iter().filter_map(|member| Some(member.client_port?.to_string())).collect()
             }
             Processes::Peer { servers, .. } => servers.addresses.clone(),
+            Processes::Raft(..) => Vec::new(),
         };
         let streams = self.data.streams(&self.options.sizes);
         format!("{} -endpoints={} -streams={streams}", system.flags(), endpoints.join(","))
@@ -283,6 +365,9 @@ impl<'a> Deployment<'a> {
             }
             Load::Scan { is_tagged: true } => {
                 ("load", format!("{target} -work=scan -entries={entries} -skip={entries}"))
+            }
+            Load::ScanStreams => {
+                ("load", format!("{target} -work=scan -entries={}", self.data.streams(sizes) * STREAM_LENGTH))
             }
             Load::Python => {
                 let socket =
@@ -319,13 +404,14 @@ impl<'a> Deployment<'a> {
         &mut self,
         work: &Workload,
         seconds: f64,
-    ) -> anyhow::Result<Vec<StageTime>> {
+    ) -> anyhow::Result<SampledTurn> {
         let (members, dir) = (self.process_ids(), temp_dir(self.options.setup.dir())?);
         let sampler = Sampler::start([members[0].clone(), members[1].clone()], seconds, dir.path())?;
         // Attaching takes a moment, in which the members are still suspended.
         sleep(Duration::from_secs(1)).await;
         let turn = self.measure(self.system, work, "", seconds).await?;
-        sampler.finish([turn.each_server_us[0], turn.each_server_us[1]]).await
+        let stages = sampler.finish([turn.leader_us(), turn.follower_us()]).await?;
+        Ok(SampledTurn { turn, stages })
     }
 
     async fn measure_running(
@@ -341,17 +427,11 @@ impl<'a> Deployment<'a> {
             // compilers, which would work at any other time too.
             self.settle(Duration::from_secs(5)).await;
         }
-        let (program, flags) = self.invocation(system, work.load);
-        let flags = format!("{flags} -clients={} -duration={seconds}s {tuning}", work.clients);
-        let mut loader = self.take_loader(program)?;
-
-        let (ticks, before, began) = (Ticks::now(), self.counters(&loader)?, Instant::now());
-        let limit = LOAD_TIMEOUT + Duration::from_secs_f64(seconds);
-        let (load, seals) = self.count_seals(loader.run(&flags, limit)).await?;
+        let (ticks, before, began) = (Ticks::now(), self.counters()?, Instant::now());
+        let (load, client_cpu, seals) = self.load(system, work, tuning, seconds).await?;
         let machine_seconds =
             began.elapsed().as_secs_f64() * std::thread::available_parallelism()?.get() as f64;
-        let after = self.counters(&loader)?;
-        self.loaders.insert(program, loader);
+        let after = self.counters()?;
 
         let operations = load.operations.max(1) as f64;
         let server_cpu = after.each_server_cpu.iter().zip(&before.each_server_cpu);
@@ -361,14 +441,16 @@ impl<'a> Deployment<'a> {
             system,
             round: 0,
             tuning: tuning.to_owned(),
+            seconds,
             load,
-            client_us: (after.client_cpu - before.client_cpu) * 1e6 / operations,
+            client_us: client_cpu * 1e6 / operations,
             servers_us: each_server_us.iter().sum(),
             each_server_us,
             idle_mib: self.idle_mib,
             peak_mib: self.peak_mib(),
             seals,
             files: self.metric("synod_history_files").await?,
+            disk_bytes: self.cluster().map_or(Ok(0), |cluster| bytes_on_disk(&cluster.members[0].dir))?,
             foreign_load: Ticks::now().since(&ticks).total(),
             compiler_load: (after.compiler_cpu - before.compiler_cpu) / machine_seconds,
             delayed_syncs: (after.syncs - before.syncs) as f64 / operations,

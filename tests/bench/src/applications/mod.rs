@@ -1,8 +1,8 @@
-//! Compares Synod with PostgreSQL and Kafka on the work that applications have: commands, appends and scans.
+//! Compares Synod with PostgreSQL, Kafka, etcd and NATS on the work that applications have: commands, appends and scans.
 //! docs/reference/benchmarks/README.md describes the method.
 //!
-//! The programs of tests/bench/applications generate and time all load, so the results are valid without a release build of this
-//! program.
+//! The programs of tests/bench/applications and tests/bench/peers generate and time all load, so the results are valid without a
+//! release build of this program.
 
 mod data;
 mod deployment;
@@ -12,8 +12,10 @@ mod loader;
 pub(crate) mod plan;
 pub(crate) mod results;
 mod rounds;
-mod stages;
+pub(crate) mod stages;
 pub(crate) mod tables;
+pub(crate) mod targets;
+pub(crate) mod timeline;
 
 use crate::cluster::Setup;
 use crate::compare::postgres;
@@ -26,7 +28,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// What to measure, such as `cold` or `appends/keyed`; everything by default. The report keeps its other rows.
+    /// What to measure, such as `commands` or `appends/plain`; everything by default. The report keeps its other rows.
     #[arg(value_name = "PART[/ROW]")]
     selected: Vec<String>,
     /// Leave out these parts or rows.
@@ -49,36 +51,50 @@ pub(crate) struct Options {
     /// The folder that `tests/bench/applications/build TREE` prints for the baseline's checkout.
     #[arg(long, value_name = "DIR")]
     baseline_programs: Option<PathBuf>,
+    /// The folder that tests/bench/peers/build prints: etcd, NATS, and their load program.
+    #[arg(long, env = "SYNOD_BENCH_PEERS", value_name = "DIR")]
+    peers: Option<PathBuf>,
     /// The folder with PostgreSQL's programs; by default that of Debian's package.
     #[arg(long, value_name = "DIR")]
     postgres: Option<PathBuf>,
     /// Stop warming up Kafka after this time.
-    #[arg(long, default_value_t = 240, value_name = "SECONDS")]
+    #[arg(long, default_value_t = 150, value_name = "SECONDS")]
     jvm_warm_up: u64,
     /// The measured time of each load that warms up, or that tries a setting of a client.
     #[arg(long, default_value_t = 1.0, value_name = "SECONDS")]
     trial_seconds: f64,
-    /// After the rounds, sample Synod for one more turn of each row, and print its CPU time by stage. Needs perf.
+    /// After the rounds, sample Synod and the baseline for one more turn of each row, and print its CPU time by stage. Needs perf.
     #[arg(long)]
     stages: bool,
     #[command(flatten)]
     sizes: Sizes,
+    /// Whether to measure only what the page of results has.
+    #[arg(skip)]
+    is_for_page: bool,
 }
 
 /// The options that are published with the results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Args, Serialize, Deserialize)]
 pub(crate) struct Sizes {
     /// Measurements of each row and system.
-    #[arg(long, default_value_t = 3, value_name = "N")]
+    #[arg(long, default_value_t = 1, value_name = "N")]
     rounds: usize,
-    /// The measured time of each; half of it with one client or one stream. A few seconds give a first impression, but miss
-    /// the seals.
+    /// The measured time of each. A few seconds give a first impression, but miss the seals.
     #[arg(long, default_value_t = 60.0)]
     seconds: f64,
+    /// The rounds of the rows with short turns: one client, one stream, reading, Python, and the part `comparison`.
+    #[arg(long, default_value_t = 3, value_name = "N")]
+    short_rounds: usize,
+    /// The measured time of a short turn.
+    #[arg(long, default_value_t = 5.0, value_name = "SECONDS")]
+    short_seconds: f64,
+    /// The measured time of the part `timeline`.
+    #[arg(long, default_value_t = 600.0, value_name = "SECONDS")]
+    long_seconds: f64,
     /// Streams of commands and appends.
     #[arg(long, default_value_t = 100_000, value_name = "N", value_parser = clap::value_parser!(u64).range(256..))]
     streams: u64,
-    /// Entries of a scan.
+    /// Entries of a scan in the part `appends`.
     #[arg(long, default_value_t = 5_000_000, value_name = "N")]
     scan_entries: u64,
     /// A member's memory budget, and PostgreSQL's shared buffers; by default that of `synod run`.
@@ -102,13 +118,14 @@ impl Options {
     fn workloads(&self, part: &Part) -> Vec<&'static Workload> {
         let is_wanted = |work: &&Workload| {
             let is_named = |names: &[String]| names.iter().any(|name| work.has_name(name));
-            (self.selected.is_empty() || is_named(&self.selected)) && !is_named(&self.skip)
+            let is_selected = self.selected.is_empty() || is_named(&self.selected);
+            is_selected && !is_named(&self.skip) && !self.systems(work).is_empty()
         };
         part.workloads.iter().filter(is_wanted).collect()
     }
 
     fn systems(&self, work: &Workload) -> Vec<System> {
-        let mut systems = work.systems.to_vec();
+        let mut systems = if self.is_for_page { work.published_systems() } else { work.systems }.to_vec();
         systems.retain(|system| !self.without.contains(system));
         systems.retain(|system| *system != System::Baseline || self.baseline.is_some());
         systems
@@ -126,15 +143,45 @@ impl Options {
     }
 }
 
+/// Whether the scheduler divides the CPU among sessions. It does so only outside CPU cgroups.
+fn has_autogroups() -> bool {
+    let read = |path| std::fs::read_to_string(path).unwrap_or_default();
+    read("/proc/sys/kernel/sched_autogroup_enabled").trim() == "1"
+        && is_in_root_cgroup(&read("/proc/self/cgroup"))
+}
+
+/// `cgroups` has lines of the form `ID:CONTROLLERS:PATH`. That of version 2 names no controllers.
+fn is_in_root_cgroup(cgroups: &str) -> bool {
+    let path_of = |controller| {
+        let mut groups = cgroups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
+        groups.find(|(names, _)| names.split(',').any(|name| name == controller)).map(|(_, path)| path)
+    };
+    path_of("cpu").or(path_of("")).is_none_or(|path| path == "/")
+}
+
+/// Measures the rows of the page of results.
+pub(crate) async fn run_for_page(options: Options) -> anyhow::Result<()> {
+    let has_baseline = options.baseline.is_some() || options.without.contains(&System::Baseline);
+    ensure!(has_baseline || options.list, "the targets need --baseline; or pass --without baseline");
+    run(&Options { is_for_page: true, ..options }).await
+}
+
 pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
     if options.list {
-        plan::workloads().for_each(|work| println!("{:28} {}", work.id, work.title));
+        for work in PARTS.iter().flat_map(|part| options.workloads(part)) {
+            println!("{:28} {}", work.id, work.title);
+        }
         return Ok(());
     }
     for name in options.selected.iter().chain(&options.skip) {
         ensure!(
             plan::workloads().any(|work| work.has_name(name)),
             "there is no part or row {name}: see --list"
+        );
+    }
+    if has_autogroups() {
+        eprintln!(
+            "WARNING: autogroups favour PostgreSQL. Use a CPU cgroup, or kernel.sched_autogroup_enabled=0"
         );
     }
     let mut results = Results::load()?;
@@ -146,7 +193,19 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
             _ = tokio::signal::ctrl_c() => bail!("interrupted; the report has the results so far"),
         }
     }
-    println!("{}{}\n{}", tables::details(&results), tables::stages(&results), tables::targets(&results));
+    println!("{}{}\n{}", tables::details(&results), stages::tables(&results), targets::measured(&results));
     ensure!(failures.is_empty(), "name these rows to measure them again:\n{}", failures.join("\n"));
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_cgroup_of_the_cpu_controller_counts() {
+        assert!(is_in_root_cgroup("4:memory:/job\n3:cpuset:/job\n1:cpu:/\n0::/job\n"));
+        assert!(!is_in_root_cgroup("1:cpu,cpuacct:/job\n0::/\n"));
+        assert!(!is_in_root_cgroup("0::/job\n"));
+    }
 }

@@ -3,6 +3,7 @@
 use super::Sizes;
 use super::plan::System;
 use super::stages::StageTime;
+use super::timeline::Timeline;
 use crate::report::{Report, Run};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -22,14 +23,22 @@ pub(crate) struct Results {
 pub(crate) struct Row {
     pub(crate) run: Run,
     pub(crate) sizes: Sizes,
-    /// The other systems, with their versions.
-    pub(crate) peers: Vec<String>,
+    /// The systems, with their versions.
+    pub(crate) versions: Vec<String>,
     /// False if Kafka's warm-up ended at its time limit.
     pub(crate) is_kafka_warm: bool,
+    pub(crate) kafka_warm_up_seconds: u64,
+    /// Whether the kernel divided the CPU among sessions, which favours PostgreSQL.
+    pub(crate) has_autogroups: bool,
     pub(crate) probes: Vec<Probe>,
     pub(crate) measurements: Vec<Measurement>,
-    /// Of a turn of Synod after the rounds; empty unless it was sampled.
-    #[serde(default)]
+    /// The turns that were sampled, after the rounds.
+    pub(crate) sampled: Vec<SampledTurn>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SampledTurn {
+    pub(crate) turn: Measurement,
     pub(crate) stages: Vec<StageTime>,
 }
 
@@ -41,7 +50,7 @@ pub(crate) struct Probe {
 }
 
 /// What a load program prints.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LoadResult {
     /// Commands, loads or entries.
     pub(crate) per_second: f64,
@@ -52,6 +61,8 @@ pub(crate) struct LoadResult {
     /// The mean number of entries that a load returned.
     #[serde(default)]
     pub(crate) stream_length: f64,
+    #[serde(default)]
+    pub(crate) timeline: Timeline,
 }
 
 /// One turn of one system.
@@ -60,6 +71,8 @@ pub(crate) struct Measurement {
     pub(crate) system: System,
     pub(crate) round: usize,
     pub(crate) tuning: String,
+    /// The measured time, unless the load is a scan.
+    pub(crate) seconds: f64,
     pub(crate) load: LoadResult,
     /// CPU time for an operation, including the load program's preparations.
     pub(crate) client_us: f64,
@@ -74,6 +87,8 @@ pub(crate) struct Measurement {
     pub(crate) seals: u32,
     /// The history files after the turn.
     pub(crate) files: u64,
+    /// The size of the leader's data directory after the turn.
+    pub(crate) disk_bytes: u64,
     /// The fraction of the machine that other processes and the hypervisor took.
     pub(crate) foreign_load: f64,
     /// The fraction that JIT compilers took.
@@ -95,13 +110,22 @@ impl Measurement {
         self.load.p50_ms
     }
 
+    pub(crate) fn leader_us(&self) -> f64 {
+        self.each_server_us.first().copied().unwrap_or_default()
+    }
+
+    /// The mean of the two followers.
+    pub(crate) fn follower_us(&self) -> f64 {
+        (self.servers_us - self.leader_us()) / 2.0
+    }
+
     /// On separate machines, this would limit the rate.
     pub(crate) fn busiest_server_us(&self) -> f64 {
         self.each_server_us.iter().copied().fold(0.0, f64::max)
     }
 
     #[cfg(test)]
-    pub(super) fn with_rate(per_second: f64) -> Measurement {
+    pub(crate) fn with_rate(per_second: f64) -> Measurement {
         Measurement {
             load: LoadResult { per_second, p50_ms: 1.0, ..LoadResult::default() },
             ..Measurement::default()
@@ -133,7 +157,7 @@ impl Results {
         report.save()
     }
 
-    pub(super) fn row_mut(&mut self, id: &str) -> &mut Row {
+    pub(crate) fn row_mut(&mut self, id: &str) -> &mut Row {
         self.rows.entry(id.to_owned()).or_default()
     }
 

@@ -3,7 +3,7 @@
 use super::data::DataSet;
 use super::deployment::Deployment;
 use super::loader::Loader;
-use super::plan::{Part, System, Workload};
+use super::plan::{Part, System, Turn, Workload};
 use super::results::{Measurement, Probe, Results, Row};
 use super::{Options, fill, kafka};
 use crate::cluster::{free_address, temp_dir};
@@ -46,24 +46,29 @@ pub(super) async fn run(
         failures: Vec::new(),
     };
     rounds.start().await;
+    let warm_up = Instant::now();
     let is_kafka_warm = rounds.warm_up_kafka().await;
+    let kafka_warm_up_seconds = warm_up.elapsed().as_secs();
     rounds.tune().await;
     let empty = Row {
         run: Run::current(&options.setup),
         sizes: options.sizes,
-        peers: rounds.deployments.values().filter_map(|deployment| deployment.version.clone()).collect(),
+        versions: rounds.deployments.values().map(|deployment| deployment.version.clone()).collect(),
         is_kafka_warm,
+        kafka_warm_up_seconds,
+        has_autogroups: super::has_autogroups(),
         ..Row::default()
     };
     for work in &rounds.workloads {
         results.rows.insert(work.id.to_owned(), empty.clone());
     }
-    for round in 0..options.sizes.rounds {
-        rounds.measure_round(round, results).await?;
+    // Short turns come first, while all systems still have the same data.
+    for turn in [Turn::Short, Turn::Full, Turn::Long] {
+        for round in 0..turn.rounds(&options.sizes) {
+            rounds.measure_round(turn, round, results).await?;
+        }
     }
-    if options.stages {
-        rounds.measure_stages(results).await?;
-    }
+    rounds.measure_stages(results).await?;
     Ok(rounds.failures)
 }
 
@@ -165,14 +170,22 @@ impl<'a> Rounds<'a> {
     }
 
     /// Lets the systems take turns at each workload. Each round begins with another system.
-    async fn measure_round(&mut self, round: usize, results: &mut Results) -> anyhow::Result<()> {
+    async fn measure_round(&mut self, turn: Turn, round: usize, results: &mut Results) -> anyhow::Result<()> {
         let sizes = self.options.sizes;
-        self.log(&format!("== {}: round {} of {}", self.part.name, round + 1, sizes.rounds));
+        let workloads = Vec::from_iter(self.workloads.iter().copied().filter(|work| work.turn == turn));
+        if workloads.is_empty() {
+            return Ok(());
+        }
+        let (rounds, seconds) = (turn.rounds(&sizes), turn.seconds(&sizes));
+        self.log(&format!(
+            "== {}: round {} of {rounds}, with turns of {seconds} s",
+            self.part.name,
+            round + 1
+        ));
         let probe = self.probe().await;
         let probe = probe.map_err(|error| self.fail(format!("{}, probe: {error:#}", self.part.name))).ok();
-        for work in self.workloads.clone() {
+        for work in workloads {
             results.row_mut(work.id).probes.extend(probe);
-            let seconds = work.seconds(sizes.seconds);
             let systems = self.options.systems(work);
             for system in systems.iter().copied().cycle().skip(round).take(systems.len()) {
                 let tuning = self.tunings.get(&(work.id, system)).copied().unwrap_or_default();
@@ -193,12 +206,18 @@ impl<'a> Rounds<'a> {
 
     /// Sampling slows the members down, so it has turns of its own, whose rates are not reported.
     async fn measure_stages(&mut self, results: &mut Results) -> anyhow::Result<()> {
-        self.log(&format!("== {}: sampling", self.part.name));
-        for work in self.workloads.clone() {
-            let Some(deployment) = self.deployments.get_mut(&(System::Synod, work.data)) else { continue };
-            match deployment.measure_stages(work, work.seconds(self.options.sizes.seconds)).await {
-                Ok(stages) => results.row_mut(work.id).stages = stages,
-                Err(error) => self.fail(format!("{}, stages: {error:#}", work.id)),
+        for (work, system) in self.pairs() {
+            let is_wanted = self.options.stages || work.turn == Turn::Sampled;
+            if !is_wanted || !matches!(system, System::Synod | System::Baseline) {
+                continue;
+            }
+            let Some(deployment) = self.deployments.get_mut(&(system, work.data)) else { continue };
+            match deployment.measure_stages(work, work.turn.seconds(&self.options.sizes)).await {
+                Ok(sampled) => {
+                    self.log(&format!("{:22} {}", work.id, sampled.turn));
+                    results.row_mut(work.id).sampled.push(sampled);
+                }
+                Err(error) => self.fail(format!("{}, stages of {}: {error:#}", work.id, system.name())),
             }
             results.save()?;
         }
@@ -239,7 +258,7 @@ mod tests {
 
     #[test]
     fn only_kafka_without_syncs_may_bypass_the_slow_disk() {
-        for system in System::PUBLISHED {
+        for system in System::COMPARED {
             let mut measurement = Measurement { system, delayed_messages: 4.0, ..Measurement::default() };
             measurement.load.p50_ms = 3.0;
             assert_eq!(was_delayed(&measurement), system == System::Kafka, "{system:?}");

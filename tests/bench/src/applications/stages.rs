@@ -1,5 +1,8 @@
 //! The CPU time of a member by stage, from samples of its stacks. It needs `perf`, and an executable with symbols.
 
+use super::plan::{self, System};
+use super::results::{Results, SampledTurn};
+use super::tables::{markdown, number};
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -58,6 +61,79 @@ pub(crate) struct StageTime {
     pub(super) follower_us: f64,
 }
 
+/// What each stage of a tagged append should cost at the leader and at a follower, in microseconds. The design estimated these
+/// from a profile of 0.3.0.
+const BUDGETS: &[(&str, f64, f64)] = &[
+    ("gRPC to clients", 2.3, 0.0),
+    ("admission, response", 2.0, 0.0),
+    ("commands in the core", 1.0, 0.3),
+    ("the rest of the core", 1.7, 0.8),
+    ("apply", 1.2, 1.2),
+    ("gRPC to peers", 2.6, 1.6),
+    ("WAL", 2.3, 2.0),
+    ("redb", 1.7, 1.5),
+    ("tag and name index", 0.6, 0.6),
+    ("seal", 3.0, 3.0),
+    ("runtime, other", 1.2, 1.0),
+];
+const MEMBER_BUDGET: (f64, f64) = (20.0, 12.0);
+const CLIENT_BUDGET: f64 = 13.0;
+/// The row to which the budgets apply.
+const BUDGETED_ROW: &str = "stages/appends";
+
+fn pair((leader_us, follower_us): (f64, f64)) -> String {
+    format!("{leader_us:.1}; {follower_us:.1}")
+}
+
+/// A column for the baseline and one for Synod. Stages in which neither has spent time are left out.
+fn table(sampled: &[SampledTurn], has_budgets: bool) -> String {
+    let line = |name: &str, budget: String, cell: &dyn Fn(&SampledTurn) -> String| {
+        let of = |system| sampled.iter().find(|one| one.turn.system == system).map(cell).unwrap_or_default();
+        vec![
+            name.to_owned(),
+            of(System::Baseline),
+            of(System::Synod),
+            if has_budgets { budget } else { String::new() },
+        ]
+    };
+    let mut rows = Vec::new();
+    for stage in STAGES {
+        let time = |one: &SampledTurn| {
+            let time = one.stages.iter().find(|time| time.stage == stage.name);
+            time.map_or((0.0, 0.0), |time| (time.leader_us, time.follower_us))
+        };
+        if sampled.iter().any(|one| time(one) != (0.0, 0.0)) {
+            let budget = BUDGETS.iter().find(|budget| budget.0 == stage.name);
+            let budget = budget.map(|budget| pair((budget.1, budget.2))).unwrap_or_default();
+            rows.push(line(stage.name, budget, &|one| pair(time(one))));
+        }
+    }
+    rows.push(line("**member**", pair(MEMBER_BUDGET), &|one| {
+        pair((one.turn.leader_us(), one.turn.follower_us()))
+    }));
+    rows.push(line("Go client", number(CLIENT_BUDGET), &|one| number(one.turn.client_us)));
+    rows.push(line("the turn", String::new(), &|one| {
+        format!("{} s; seals: {}", one.turn.seconds, one.turn.seals)
+    }));
+    markdown("µs at the leader; at a follower|baseline|Synod|budget", &rows)
+}
+
+/// The table of the page of results; `None` unless it was measured.
+pub(crate) fn published(results: &Results) -> Option<String> {
+    let row = results.rows.get(BUDGETED_ROW).filter(|row| !row.sampled.is_empty())?;
+    Some(table(&row.sampled, true))
+}
+
+/// A table for each row that was sampled.
+pub(super) fn tables(results: &Results) -> String {
+    let mut text = String::new();
+    for work in plan::workloads() {
+        let Some(row) = results.rows.get(work.id).filter(|row| !row.sampled.is_empty()) else { continue };
+        text += &format!("\nStages of {}\n\n{}", work.title, table(&row.sampled, work.id == BUDGETED_ROW));
+    }
+    text
+}
+
 /// A running `perf record`, which is killed when this is dropped.
 pub(super) struct Sampler {
     perf: Child,
@@ -80,7 +156,7 @@ impl Sampler {
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .spawn()
-            .context("perf cannot be started: install it, or leave out --stages")?;
+            .context("perf cannot be started: install it, or measure no stages")?;
         Ok(Sampler { perf, file, processes })
     }
 
@@ -127,6 +203,14 @@ fn divide(samples: &str, processes: &[String; 2], totals_us: [f64; 2]) -> anyhow
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_budgets_are_of_stages_and_add_up_to_that_of_a_member() {
+        assert!(BUDGETS.iter().all(|budget| STAGES.iter().any(|stage| stage.name == budget.0)));
+        let sums =
+            BUDGETS.iter().fold((0.0_f64, 0.0_f64), |sums, budget| (sums.0 + budget.1, sums.1 + budget.2));
+        assert_eq!((sums.0.round(), sums.1.round()), MEMBER_BUDGET);
+    }
 
     #[test]
     fn each_sample_counts_once_for_its_own_member() -> anyhow::Result<()> {

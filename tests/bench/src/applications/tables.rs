@@ -1,83 +1,12 @@
-//! The results as tables in Markdown, and the targets.
+//! The results as tables in Markdown.
 
-use super::data::DataSet;
-use super::plan::System::{self, Baseline, Kafka, Postgres, Synod};
-use super::plan::{self, PARTS};
-use super::results::{Field, Measurement, Results, Row};
-use crate::figure::Bound::{self, AtLeast, AtMost};
-use crate::figure::{Figure, median};
+use super::data::STREAM_LENGTH;
+use super::plan::System::{self, Baseline, Synod};
+use super::plan::{self, Load, Workload};
+use super::results::{Field, Measurement, Results};
+use crate::figure::median;
 
-/// What a member may use beyond its budget, in MiB.
-const MEMORY_OVERHEAD: u64 = 100;
-
-/// What a row is divided by.
-#[derive(Clone, Copy)]
-enum Reference {
-    /// Another system's rate in the same row.
-    Peer(System),
-    /// PostgreSQL's median latency in the row with this id.
-    Latency(&'static str),
-    /// The same system's rate in the row with this id.
-    Own(&'static str),
-    /// The baseline's rate of plain appends, or Synod's own without a baseline.
-    Plain,
-}
-
-const TARGETS: &[(&str, Reference, Option<Bound>)] = &[
-    ("commands/many", Reference::Peer(Postgres), Some(AtLeast(1.7))),
-    ("commands/cached", Reference::Peer(Postgres), Some(AtLeast(3.0))),
-    ("cloud/many", Reference::Peer(Postgres), Some(AtLeast(2.5))),
-    ("cold/many", Reference::Peer(Postgres), Some(AtLeast(1.2))),
-    ("commands/separate", Reference::Peer(Postgres), Some(AtLeast(1.0))),
-    ("commands/remembered", Reference::Latency("commands/lone"), Some(AtMost(1.0))),
-    ("commands/remembered", Reference::Latency("commands/remembered"), None),
-    ("commands/lone", Reference::Latency("commands/lone"), None),
-    ("cloud/remembered", Reference::Latency("cloud/lone"), Some(AtMost(0.7))),
-    ("cloud/remembered", Reference::Latency("cloud/remembered"), None),
-    ("cloud/lone", Reference::Latency("cloud/lone"), None),
-    ("appends/many", Reference::Plain, Some(AtLeast(0.9))),
-    ("appends/conditional", Reference::Plain, Some(AtLeast(0.5))),
-    ("appends/keyed", Reference::Plain, Some(AtLeast(0.5))),
-    ("appends/plain", Reference::Peer(Kafka), Some(AtLeast(1.0))),
-    ("appends/plain-batches", Reference::Peer(Kafka), Some(AtLeast(0.8))),
-    ("appends/plain-scan", Reference::Peer(Kafka), Some(AtLeast(0.6))),
-    ("appends/lone", Reference::Peer(Kafka), None),
-    ("appends/many", Reference::Peer(Kafka), None),
-    ("appends/batches", Reference::Peer(Kafka), None),
-    ("appends/scan", Reference::Peer(Kafka), None),
-    ("commands/hot-64", Reference::Own("commands/hot-1"), Some(AtLeast(1.0))),
-    ("commands/snapshots-64", Reference::Own("commands/snapshots-1"), None),
-    ("files/keyed-many", Reference::Own("files/keyed-few"), Some(AtLeast(0.7))),
-    ("files/loads-many", Reference::Own("files/loads-few"), Some(AtLeast(0.7))),
-    ("files/new-many", Reference::Own("files/new-few"), Some(AtLeast(0.7))),
-    ("commands/python-64", Reference::Own("commands/python-1"), Some(AtLeast(4.0))),
-];
-
-impl Reference {
-    /// Its description, and a system's ratio to it in each round.
-    fn compare(self, results: &Results, id: &'static str, system: System) -> (String, Vec<f64>) {
-        let rates = |divisor| results.ratios((id, system), divisor, Measurement::rate);
-        match self {
-            Reference::Peer(peer) => {
-                (format!("times {}{}", peer.name(), results.mark(id, peer)), rates((id, peer)))
-            }
-            Reference::Latency(row) => {
-                let state = if row.ends_with("/remembered") { " with remembered state" } else { "" };
-                let ratios = results.ratios((id, system), (row, Postgres), Measurement::p50);
-                (format!("p50, times PostgreSQL's{state}"), ratios)
-            }
-            Reference::Own(row) => (format!("times {}", plan::title(row)), rates((row, system))),
-            Reference::Plain if results.turns("appends/plain", Baseline).is_empty() => {
-                ("times plain appends".to_owned(), rates(("appends/plain", system)))
-            }
-            Reference::Plain => {
-                ("times the baseline's plain appends".to_owned(), rates(("appends/plain", Baseline)))
-            }
-        }
-    }
-}
-
-fn thousands(value: u64) -> String {
+pub(crate) fn thousands(value: u64) -> String {
     match value {
         ..1_000 => value.to_string(),
         _ => format!("{},{:03}", thousands(value / 1_000), value % 1_000),
@@ -85,7 +14,7 @@ fn thousands(value: u64) -> String {
 }
 
 /// Rounds to three digits and at most two decimals.
-fn number(value: f64) -> String {
+pub(crate) fn number(value: f64) -> String {
     if value < 10.0 || !value.is_finite() {
         return format!("{value:.2}");
     }
@@ -106,7 +35,7 @@ pub(crate) fn cell(values: &[f64]) -> String {
     if values.iter().all(|value| *value == 0.0) { String::new() } else { number(median(values.to_vec())) }
 }
 
-fn cell_with_range(values: &[f64]) -> String {
+pub(super) fn cell_with_range(values: &[f64]) -> String {
     let (low, high) = range(values);
     match values {
         [] => "not measured".to_owned(),
@@ -116,7 +45,7 @@ fn cell_with_range(values: &[f64]) -> String {
 }
 
 /// A table without its empty columns. `headings` are separated by `|`.
-fn markdown(headings: &str, rows: &[Vec<String>]) -> String {
+pub(crate) fn markdown(headings: &str, rows: &[Vec<String>]) -> String {
     let mut lines = vec![String::new(); rows.len() + 2];
     for (column, heading) in headings.split('|').enumerate() {
         if rows.iter().all(|row| row[column].is_empty()) {
@@ -130,38 +59,16 @@ fn markdown(headings: &str, rows: &[Vec<String>]) -> String {
     if rows.is_empty() { String::new() } else { lines.join("|\n") + "|\n" }
 }
 
-fn target_row(figure: Figure, baseline: &[f64]) -> Vec<String> {
-    let (target, verdict) = (figure.describe_target(), figure.verdict().to_owned());
-    vec![figure.work, figure.metric, target, cell(baseline), cell_with_range(&figure.values), verdict]
-}
-
-pub(crate) fn targets(results: &Results) -> String {
-    let mut rows = Vec::new();
-    for (id, reference, bound) in TARGETS {
-        let (metric, ratios) = reference.compare(results, id, Synod);
-        let (_, baseline) = reference.compare(results, id, Baseline);
-        rows.push(target_row(Figure::new(plan::title(id), &metric, *bound, ratios), &baseline));
+/// The number and length of Synod's turns in a row, which the other systems have too.
+pub(crate) fn turns(results: &Results, id: &str) -> String {
+    let turns = results.turns(id, Synod);
+    let Some(turn) = turns.first() else { return String::new() };
+    let is_scan =
+        |work: &Workload| work.id == id && matches!(work.load, Load::Scan { .. } | Load::ScanStreams);
+    if plan::workloads().any(is_scan) {
+        return format!("{} × {} entries", turns.len(), thousands(turn.load.operations));
     }
-    let mut by_budget = std::collections::BTreeMap::<u64, Vec<&str>>::new();
-    for work in plan::workloads() {
-        if let Some(row) = results.rows.get(work.id) {
-            by_budget.entry(work.data.budget(&row.sizes)).or_default().push(work.id);
-        }
-    }
-    for (budget, ids) in by_budget {
-        let work = format!("all with a budget of {budget} MiB");
-        let mut add = |metric, bound, field: Field| {
-            let largest = |system| {
-                Vec::from_iter(ids.iter().flat_map(|id| results.values(id, system, field)).reduce(f64::max))
-            };
-            rows.push(target_row(Figure::new(&work, metric, bound, largest(Synod)), &largest(Baseline)));
-        };
-        add("a member's peak memory in MiB", Some(AtMost((budget + MEMORY_OVERHEAD) as f64)), |turn| {
-            turn.peak_mib
-        });
-        add("a new, idle member's memory in MiB", None, |turn| turn.idle_mib);
-    }
-    markdown("work|figure|target|baseline|measured|", &rows)
+    format!("{} × {} s", turns.len(), turn.seconds)
 }
 
 fn detail_row(results: &Results, id: &'static str, system: System) -> Option<Vec<String>> {
@@ -173,6 +80,7 @@ fn detail_row(results: &Results, id: &'static str, system: System) -> Option<Vec
     Some(vec![
         plan::title(id).to_owned(),
         format!("{}{}", system.name(), results.mark(id, system)),
+        self::turns(results, id),
         cell_with_range(&results.values(id, system, Measurement::rate)),
         middle(Measurement::p50),
         middle(|turn| turn.load.p99_ms),
@@ -181,155 +89,72 @@ fn detail_row(results: &Results, id: &'static str, system: System) -> Option<Vec
         middle(Measurement::busiest_server_us),
         cell(&[last.peak_mib]),
         count(turns.iter().map(|turn| u64::from(turn.seals)).sum()),
-        count(last.files),
         middle(|turn| turn.load.stream_length),
-        middle(|turn| turn.compiler_load * 100.0),
         last.tuning.trim_start_matches('-').to_owned(),
     ])
 }
 
-/// The sizes with which a workload was measured, and the machine's disk and network.
-fn describe(work: &plan::Workload, row: &Row) -> String {
-    let sizes = &row.sizes;
-    let more = match work.data {
-        DataSet::Streams | DataSet::CachedStreams | DataSet::ColdStreams => {
-            format!("; a seal every {} MiB", sizes.seal)
-        }
-        DataSet::Log => format!("; a scan reads {} entries", thousands(sizes.scan_entries)),
-        _ => String::new(),
-    };
-    format!(
-        "{} rounds of {} s; {} streams; a budget of {} MiB{more}. A sync takes {} ms, and a round trip {} ms.",
-        sizes.rounds,
-        sizes.seconds,
-        thousands(work.data.streams(sizes)),
-        work.data.budget(sizes),
-        cell(&Vec::from_iter(row.probes.iter().map(|probe| probe.sync_ms))),
-        cell(&Vec::from_iter(row.probes.iter().map(|probe| probe.round_trip_ms))),
-    )
-}
-
-/// A section for each part. It has several tables if its rows were measured in several runs.
+/// A line for each row and system.
 pub(crate) fn details(results: &Results) -> String {
-    const HEADINGS: &str = "work|system|a second|p50 ms|p99 ms|client µs|servers µs|busiest server µs|peak MiB|seals|files|stream length|JIT %|tuning";
-    let mut text = String::new();
-    for part in PARTS {
-        let measured =
-            Vec::from_iter(part.workloads.iter().filter_map(|work| Some((work, results.rows.get(work.id)?))));
-        if !measured.is_empty() {
-            text += &format!("## `{}`\n\n", part.name);
-        }
-        for run in measured.chunk_by(|one, next| describe(one.0, one.1) == describe(next.0, next.1)) {
-            let (mut rows, mut foreign) = (Vec::new(), Vec::new());
-            for (work, row) in run {
-                rows.extend(work.systems.iter().filter_map(|system| detail_row(results, work.id, *system)));
-                foreign.extend(row.measurements.iter().map(|turn| turn.foreign_load * 100.0));
-            }
-            let (most, usual) = (range(&foreign).1, median(foreign));
-            text += &describe(run[0].0, run[0].1);
-            text += &format!(
-                " Other load took {usual:.0}% of the machine in the median, and at most {most:.0}%."
-            );
-            text += &format!("\n\n{}\n", markdown(HEADINGS, &rows));
-        }
-    }
-    text
-}
-
-/// A table for each row that was sampled.
-pub(super) fn stages(results: &Results) -> String {
-    let mut text = String::new();
+    const HEADINGS: &str = "work|system|turns|a second|p50 ms|p99 ms|client µs|servers µs|busiest server µs|peak MiB|seals|stream length|tuning";
+    let mut rows = Vec::new();
     for work in plan::workloads() {
-        let Some(row) = results.rows.get(work.id).filter(|row| !row.stages.is_empty()) else { continue };
-        let line = |name: &str, leader, follower| vec![name.to_owned(), number(leader), number(follower)];
-        let mut rows =
-            Vec::from_iter(row.stages.iter().map(|time| line(&time.stage, time.leader_us, time.follower_us)));
-        let leader = row.stages.iter().map(|time| time.leader_us).sum();
-        let follower = row.stages.iter().map(|time| time.follower_us).sum();
-        rows.push(line("**member**", leader, follower));
-        text +=
-            &format!("## Stages of {}\n\n{}\n", work.title, markdown("stage|leader µs|follower µs", &rows));
+        rows.extend(work.systems.iter().filter_map(|system| detail_row(results, work.id, *system)));
+    }
+    markdown(HEADINGS, &rows)
+}
+
+/// The sizes of the data, and the state of the machine.
+pub(crate) fn conditions(results: &Results) -> String {
+    let rows = || results.rows.values();
+    let sizes = std::collections::BTreeSet::from_iter(rows().map(|row| {
+        let (streams, budget, seal) = (thousands(row.sizes.streams), row.sizes.budget, row.sizes.seal);
+        format!("{streams} streams, which start with {STREAM_LENGTH} entries for commands; a budget of {budget} MiB; a seal every {seal} MiB")
+    }));
+    let probes = Vec::from_iter(rows().flat_map(|row| &row.probes));
+    let foreign =
+        Vec::from_iter(rows().flat_map(|row| &row.measurements).map(|turn| turn.foreign_load * 100.0));
+    let mut text = format!(
+        "The run had {}. A sync took {} ms, and a round trip {} ms. Other load took {:.0}% of the machine in the median turn, and at most {:.0}%.",
+        Vec::from_iter(sizes).join("; in other rows, "),
+        cell(&Vec::from_iter(probes.iter().map(|probe| probe.sync_ms))),
+        cell(&Vec::from_iter(probes.iter().map(|probe| probe.round_trip_ms))),
+        median(foreign.clone()),
+        range(&foreign).1,
+    );
+    if rows().any(|row| row.has_autogroups) {
+        text += " **The scheduler's autogroups were on, which favours PostgreSQL.**";
     }
     text
 }
 
-/// What the cloud profile did to a lone client of each system.
-pub(crate) fn cloud_evidence(results: &Results) -> String {
-    let mut rows = Vec::new();
-    for (work, local, cloud) in
-        [("a command", "commands/lone", "cloud/lone"), ("an append", "appends/lone", "cloud/append")]
-    {
-        for system in System::PUBLISHED.into_iter().filter(|system| !results.turns(cloud, *system).is_empty())
-        {
-            rows.push(vec![
-                format!("{work}: {}{}", system.name(), results.mark(cloud, system)),
-                cell(&results.values(local, system, Measurement::p50)),
-                cell(&results.values(cloud, system, Measurement::p50)),
-                cell(&results.values(cloud, system, |turn| turn.delayed_syncs)),
-                cell(&results.values(cloud, system, |turn| turn.delayed_messages)),
-            ]);
-        }
-    }
-    markdown("|local, ms|cloud, ms|delayed syncs|delayed messages", &rows)
-}
-
-/// The table of the project's README.
+/// The rates of all systems, for the project's README and the page of results.
 pub(crate) fn summary(results: &Results) -> String {
-    let mut rows = Vec::new();
-    for id in [
+    const ROWS: [&str; 7] = [
         "commands/lone",
-        "commands/remembered",
         "commands/many",
+        "commands/cached",
         "commands/separate",
-        "appends/lone",
-        "appends/many",
-        "appends/conditional",
-    ] {
-        let mut row = vec![plan::title(id).to_owned()];
-        row.extend(System::PUBLISHED.map(|system| cell(&results.values(id, system, Measurement::rate))));
+        "comparison/lone",
+        "comparison/many",
+        "timeline/appends",
+    ];
+    let mut rows = Vec::new();
+    for id in ROWS {
+        let mut row = vec![plan::title(id).to_owned(), turns(results, id)];
+        row.extend(System::COMPARED.map(|system| cell(&results.values(id, system, Measurement::rate))));
         rows.push(row);
     }
-    let headings =
-        System::PUBLISHED.map(|system| format!("{}{}", system.name(), results.mark("appends/many", system)));
-    markdown(&format!("a second|{}", headings.join("|")), &rows)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn targets_of(turns: &[(System, usize, f64)]) -> String {
-        let mut results = Results::default();
-        for (system, round, rate) in turns.iter().copied() {
-            let turn = Measurement { system, round, ..Measurement::with_rate(rate) };
-            results.row_mut("commands/cached").measurements.push(turn);
+    let headings = System::COMPARED
+        .map(|system| format!("{}{}", system.name(), results.mark("comparison/many", system)));
+    let table = markdown(&format!("a second|turns|{}", headings.join("|")), &rows);
+    match results.rows.get("comparison/many") {
+        Some(row) if !row.is_kafka_warm => {
+            format!(
+                "{table}\n† Kafka's warm-up was ended after {} s, so it may get faster.\n",
+                row.kafka_warm_up_seconds
+            )
         }
-        targets(&results)
-    }
-
-    #[test]
-    fn a_target_is_the_median_of_the_ratios_within_rounds() {
-        // The ratio of the medians would be 3, and meet the target.
-        let synod = [(Synod, 0, 10.0), (Synod, 1, 30.0), (Synod, 2, 40.0)];
-        let table =
-            targets_of(&[synod, [(Postgres, 0, 5.0), (Postgres, 1, 20.0), (Postgres, 2, 10.0)]].concat());
-        assert!(table.contains("≥ 3 | 2.00 (1.50 to 4.00) | **missed**"), "{table}");
-    }
-
-    #[test]
-    fn a_failed_turn_does_not_shift_the_rounds() {
-        let table = targets_of(&[(Synod, 0, 10.0), (Synod, 1, 30.0), (Postgres, 1, 10.0)]);
-        assert!(table.contains("≥ 3 | 3.00 | met"), "{table}");
-    }
-
-    #[test]
-    fn a_complete_run_has_a_figure_for_every_target() {
-        let mut results = Results::default();
-        assert!(targets(&results).contains("not measured"));
-        for work in plan::workloads() {
-            let turn = |system: &System| Measurement { system: *system, ..Measurement::with_rate(1.0) };
-            results.row_mut(work.id).measurements.extend(work.systems.iter().map(turn));
-        }
-        assert!(!targets(&results).contains("not measured"));
+        _ => table,
     }
 }

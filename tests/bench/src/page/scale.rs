@@ -104,7 +104,7 @@ fn plot(title: &str, unit: &'static str, points: &[Point]) -> anyhow::Result<Str
         points.iter().filter(|point| point.at > 0.0).map(|point| (point.at, point.per_second)).collect();
     let x_axis = Axis::logarithmic(unit, points.iter().map(|point| point.0));
     let y_axis = Axis::logarithmic("appends a second", points.iter().map(|point| point.1));
-    let line = Line { name: "Synod, SDK".to_owned(), colour: "#b3123f", dashed: false, points };
+    let line = Line { name: "Synod, SDK".to_owned(), colour: "#b3123f", width: 2, points };
     Ok(chart(title, &x_axis, &y_axis, &[line])?)
 }
 

@@ -33,7 +33,8 @@ pub(super) struct Axis {
 pub(super) struct Line {
     pub(super) name: String,
     pub(super) colour: &'static str,
-    pub(super) dashed: bool,
+    /// In pixels.
+    pub(super) width: u32,
     pub(super) points: Vec<(f64, f64)>,
 }
 
@@ -50,6 +51,16 @@ impl Axis {
         Axis { title, scale: Scale::Logarithmic, ticks: ticks.collect() }
     }
 
+    /// An axis from 0 to at least `most`, with at most ten steps of a round size.
+    pub(super) fn linear(title: &'static str, most: f64) -> Axis {
+        let most = most.max(10.0);
+        let unit = 10_f64.powf((most / 10.0).log10().floor());
+        let step =
+            [1.0, 2.0, 5.0].into_iter().find(|factor| most <= 10.0 * factor * unit).unwrap_or(10.0) * unit;
+        let ticks = (0..=(most / step).ceil() as u32).map(|number| f64::from(number) * step);
+        Axis { title, scale: Scale::Linear, ticks: ticks.map(|tick| (tick, format!("{tick}"))).collect() }
+    }
+
     /// The position of a value between both ends, from 0 to 1.
     fn position(&self, value: f64) -> f64 {
         let on = |value: f64| match self.scale {
@@ -61,21 +72,44 @@ impl Axis {
     }
 }
 
-/// Draws the lines, with a legend beside them.
+/// Places panels below each other.
+pub(super) fn document(panels: &[String]) -> String {
+    let height = HEIGHT * panels.len() as f64;
+    let mut svg = format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" \
+         font-size=\"12\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n"
+    );
+    for (number, panel) in panels.iter().enumerate() {
+        svg += &format!("<g transform=\"translate(0 {})\">\n{panel}</g>\n", HEIGHT * number as f64);
+    }
+    svg + "</svg>\n"
+}
+
+/// A document with one panel.
 pub(super) fn chart(
     title: &str,
     x_axis: &Axis,
     y_axis: &Axis,
     lines: &[Line],
 ) -> Result<String, std::fmt::Error> {
+    Ok(document(&[panel(title, x_axis, y_axis, lines, &[])?]))
+}
+
+/// Draws the lines, with a legend beside them. `shaded` are ranges of the x axis.
+pub(super) fn panel(
+    title: &str,
+    x_axis: &Axis,
+    y_axis: &Axis,
+    lines: &[Line],
+    shaded: &[(f64, f64)],
+) -> Result<String, std::fmt::Error> {
     let x = |value: f64| LEFT + x_axis.position(value) * (WIDTH - LEFT - RIGHT);
     let y = |value: f64| HEIGHT - BOTTOM - y_axis.position(value) * (HEIGHT - TOP - BOTTOM);
     let (end, floor) = (WIDTH - RIGHT, HEIGHT - BOTTOM);
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" font-family=\"sans-serif\" \
-         font-size=\"12\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
-         <text x=\"{LEFT}\" y=\"22\" font-size=\"15\">{title}</text>\n"
-    );
+    let mut svg = format!("<text x=\"{LEFT}\" y=\"22\" font-size=\"15\">{title}</text>\n");
+    for (from, to) in shaded {
+        writeln!(svg, "<path d=\"M{:.1} {TOP}V{floor}H{:.1}V{TOP}\" fill=\"#e4ebf3\"/>", x(*from), x(*to))?;
+    }
     for (value, label) in &x_axis.ticks {
         let x = x(*value);
         writeln!(svg, "<path d=\"M{x:.1} {TOP}V{floor}\" stroke=\"#ddd\"/>")?;
@@ -102,20 +136,26 @@ pub(super) fn chart(
     for (number, line) in lines.iter().enumerate() {
         let points: Vec<String> =
             line.points.iter().map(|point| format!("{:.1},{:.1}", x(point.0), y(point.1))).collect();
-        let dashes = if line.dashed { " stroke-dasharray=\"6 4\"" } else { "" };
-        let stroke = format!("stroke=\"{}\" stroke-width=\"2\" fill=\"none\"{dashes}", line.colour);
+        let stroke = format!("stroke=\"{}\" stroke-width=\"{}\" fill=\"none\"", line.colour, line.width);
         writeln!(svg, "<polyline points=\"{}\" {stroke}/>", points.join(" "))?;
         let (x, y) = (end + 14.0, TOP + 10.0 + 20.0 * number as f64);
         writeln!(svg, "<path d=\"M{x} {y}h24\" {stroke}/>")?;
         writeln!(svg, "<text x=\"{}\" y=\"{}\">{}</text>", x + 30.0, y + 4.0, line.name)?;
     }
-    svg.push_str("</svg>\n");
     Ok(svg)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_linear_axis_ends_at_a_round_number() {
+        for (most, step, end) in [(0.0, 1.0, 10.0), (600.0, 100.0, 600.0), (43_210.0, 5_000.0, 45_000.0)] {
+            let ticks = Axis::linear("", most).ticks;
+            assert_eq!((ticks[1].0, ticks[ticks.len() - 1].0), (step, end));
+        }
+    }
 
     #[test]
     fn points_follow_the_axis_scale() -> Result<(), std::fmt::Error> {
@@ -130,7 +170,7 @@ mod tests {
         let line = Line {
             name: "one".to_owned(),
             colour: "red",
-            dashed: false,
+            width: 2,
             points: vec![(100.0, 5.0), (1_000.0, 10.0)],
         };
         let svg = chart("title", &x_axis, &y_axis, &[line])?;
