@@ -61,6 +61,8 @@ struct QueueModel {
     undefined: BTreeSet<Index>,
     /// What workers run, cancelled or not, each with the end of its lease.
     running: BTreeMap<Receipt, (Match, Duration)>,
+    /// Every receipt that a claim has returned.
+    issued: BTreeSet<Receipt>,
     /// The leases whose workers have got a payload.
     with_payload: BTreeSet<Receipt>,
     /// Whether it has exceeded its grant's hold. Claims then fail, and nothing is kept for it.
@@ -85,6 +87,11 @@ impl JobModel {
     pub(crate) fn unfinished(&self, queue: &str) -> Vec<(Index, Time)> {
         let Some(queue) = self.queues.get(queue) else { return Vec::new() };
         queue.jobs.iter().map(|(index, job)| (*index, job.due)).collect()
+    }
+
+    /// Whether a worker has got this receipt. The token with which an erasure revokes a receipt is given to nobody.
+    pub(crate) fn was_issued(&self, queue: &str, receipt: Receipt) -> bool {
+        self.queues.get(queue).is_some_and(|queue| queue.issued.contains(&receipt))
     }
 
     pub(super) fn check(
@@ -343,6 +350,7 @@ impl QueueModel {
         QueueModel {
             is_ordered: config.max_per_group == 1,
             outcomes: BTreeMap::new(),
+            issued: BTreeSet::new(),
             marked: BTreeSet::new(),
             cancelled_dead: BTreeSet::new(),
             config,
@@ -455,6 +463,7 @@ impl QueueModel {
         log: &RemovalModel,
     ) -> Result<(), Violation> {
         for lease in leases {
+            self.issued.insert(lease.receipt);
             if has_receipt(step.before, name, lease.receipt) {
                 // A retry restarts the lease.
                 self.running
@@ -535,6 +544,11 @@ impl QueueModel {
             "{receipt:?}"
         );
         self.running.remove(&receipt);
+        ensure!(
+            !is_accepted || self.issued.contains(&receipt),
+            "only a receipt of a claim settles a job",
+            "{receipt:?}"
+        );
         if !is_accepted || self.undefined.contains(&receipt.index) {
             return Ok(());
         }

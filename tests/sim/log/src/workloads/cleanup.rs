@@ -106,8 +106,9 @@ fn drain(client: &mut Client<'_>, name: &str, queue: &Queue) -> Remedy {
         actions.push(QueueAction::Requeue(None));
     }
     for (&index, job) in queue.jobs.records() {
-        match job.token {
-            Some(token) => actions.push(QueueAction::Settle(vec![Receipt { index, token }], Settlement::Ack)),
+        let receipt = job.token.map(|token| Receipt { index, token });
+        match receipt.filter(|receipt| client.models.jobs.was_issued(name, *receipt)) {
+            Some(receipt) => actions.push(QueueAction::Settle(vec![receipt], Settlement::Ack)),
             None if job.due().is_some() => actions.push(QueueAction::Jobs {
                 action: JobAction::RetryNow,
                 indexes: vec![index],
