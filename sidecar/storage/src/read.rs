@@ -144,13 +144,9 @@ impl IndexReader {
 
     /// Returns the entries of a slot's batch, except those at the `skipped` positions. They share the slot's buffer.
     fn read_batch(&mut self, slot: Slot, skipped: &[u32]) -> Result<Option<Vec<LogEntry>>, StorageError> {
-        let cluster = self.cluster;
         self.read_slot(slot, |records| {
-            let Some(record) = records.get(slot.0)? else { return Ok(None) };
-            if !cluster.is_some_and(|cluster| record.is_intact(cluster)) {
-                return Err(StorageError::DamagedRecord { slot });
-            }
-            entries_added(record.value, skipped).map(Some).map_err(|e| StorageError::damaged("a value", e))
+            let Some(value) = records.value(slot.0)? else { return Ok(None) };
+            entries_added(value, skipped).map(Some).map_err(|e| StorageError::damaged("a value", e))
         })
     }
 

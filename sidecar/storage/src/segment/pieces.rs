@@ -26,6 +26,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// Bytes of a value in one piece. With its header, its key and the database's own fields, a piece fills a page of 4 KiB.
 const PIECE_BYTES: usize = 4_032;
 const CHECKSUM_BYTES: usize = 8;
+/// The checksum, and the position and the offset of the piece's first entry.
+const HEADER_BYTES: usize = CHECKSUM_BYTES + 2 + 2;
 
 pub(crate) type PieceTable = ReadOnlyTable<PieceKey, &'static [u8]>;
 
@@ -110,17 +112,39 @@ pub(crate) fn join(
     stored: StoredRecord,
     cluster: Option<ClusterId>,
 ) -> Result<SlotRecord, StorageError> {
-    let StoredRecord { record, pieces } = stored;
+    let seed = cluster.filter(|_| stored.pieces > 0).map(|cluster| record_seed(cluster, &stored.record));
+    concatenate(table, stored, |key, piece| seed.is_some_and(|seed| verify(seed, key, piece).is_some()))
+}
+
+/// Returns the whole value of a record. The record's checksum covers it, so those of the pieces are not computed.
+pub(crate) fn intact_value(
+    table: &PieceTable,
+    stored: StoredRecord,
+    cluster: ClusterId,
+) -> Result<Bytes, StorageError> {
+    let record = concatenate(table, stored, |_, _| true)?;
+    if !record.is_intact(cluster) {
+        return Err(StorageError::DamagedRecord { slot: record.slot });
+    }
+    Ok(record.value)
+}
+
+fn concatenate(
+    table: &PieceTable,
+    StoredRecord { record, pieces }: StoredRecord,
+    is_valid: impl Fn(PieceKey, &[u8]) -> bool,
+) -> Result<SlotRecord, StorageError> {
     if pieces == 0 {
         return Ok(record);
     }
-    let (slot, seed) = (record.slot.0, cluster.map(|cluster| record_seed(cluster, &record)));
+    let slot = record.slot.0;
     let capacity = (pieces as usize).saturating_mul(PIECE_BYTES).min(limits::VALUE_BYTES);
     let mut value = Vec::with_capacity(record.value.len() + capacity);
     value.extend_from_slice(&record.value);
     for piece in table.range(keys_of(slot..=slot))? {
         let (key, piece) = piece?;
-        let Some(Piece { data, .. }) = seed.and_then(|seed| verify(seed, key.value(), piece.value())) else {
+        let piece = piece.value();
+        let Some(data) = piece.get(HEADER_BYTES..).filter(|_| is_valid(key.value(), piece)) else {
             return Ok(damaged_record(slot));
         };
         value.extend_from_slice(data);

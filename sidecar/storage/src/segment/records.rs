@@ -35,6 +35,13 @@ impl RecordTable {
         self.stored(slot)?.map(|stored| pieces::join(&self.pieces, stored, self.cluster)).transpose()
     }
 
+    /// Returns the verified value of a slot.
+    pub(crate) fn value(&self, slot: u64) -> Result<Option<Bytes>, StorageError> {
+        let Some(stored) = self.stored(slot)? else { return Ok(None) };
+        let cluster = self.cluster.ok_or(StorageError::DamagedRecord { slot: Slot(slot) })?;
+        pieces::intact_value(&self.pieces, stored, cluster).map(Some)
+    }
+
     /// Returns a reader of single entries of the batch in a slot.
     pub(crate) fn entries(&self, slot: u64) -> Result<Option<EntryCursor<'_>>, StorageError> {
         let Some(stored) = self.stored(slot)? else { return Ok(None) };
