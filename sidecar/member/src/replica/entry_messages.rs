@@ -1,8 +1,8 @@
 //! Entries as clients get them.
 
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, message, uint64};
-use synod_log::Index;
 use synod_log::value::{LogEntry, SystemEntryKind};
+use synod_log::{Index, Time};
 use synod_proto::v1;
 
 /// The field number of `entries` in `ReadResponse` and in `SubscribeResponse`.
@@ -63,16 +63,48 @@ pub fn entry(index: u64, logged: LogEntry) -> v1::Entry {
 
 /// Appends an entry to the encoding of a `ReadResponse` or a `SubscribeResponse`. An ordinary entry needs no message.
 pub fn encode_entry(index: Index, logged: &LogEntry, page: &mut Vec<u8>) {
+    encode_with_time(index, logged, &TimeField::new(logged.time), page);
+}
+
+/// As [`encode_entry`] for each entry. The entries of a slot share their time, which is encoded once.
+pub fn encode_entries(entries: &[(Index, LogEntry)], page: &mut Vec<u8>) {
+    for slot in entries.chunk_by(|(_, one), (_, next)| one.time == next.time) {
+        let time = TimeField::new(slot[0].1.time);
+        for (index, logged) in slot {
+            encode_with_time(*index, logged, &time, page);
+        }
+    }
+}
+
+/// The encoded field `time` of an entry; empty if it has none.
+struct TimeField {
+    /// Enough for three keys, a length, and two varints of ten bytes.
+    buffer: [u8; 24],
+    length: usize,
+}
+
+impl TimeField {
+    fn new(time: Option<Time>) -> TimeField {
+        let mut field = TimeField { buffer: [0; 24], length: 0 };
+        if let Some(time) = time {
+            let timestamp = synod_proto::timestamp(time.0);
+            message::encode(TIME, &timestamp, &mut field.buffer.as_mut_slice());
+            field.length = message::encoded_len(TIME, &timestamp);
+        }
+        field
+    }
+}
+
+fn encode_with_time(index: Index, logged: &LogEntry, time: &TimeField, page: &mut Vec<u8>) {
     let stored = &logged.entry;
     if stored.system_kind().is_some() || stored.has_due() {
         return message::encode(ENTRIES, &entry(index.0, logged.clone()), page);
     }
-    let time = logged.time.map(|time| synod_proto::timestamp(time.0));
     let (event_type, grant) =
         (stored.type_bytes(), stored.grant.as_ref().map_or(&[][..], |grant| grant.as_bytes()));
     let length = uint64::encoded_len(INDEX, &index.0)
         + field_length(&stored.payload)
-        + time.map_or(0, |time| message::encoded_len(TIME, &time))
+        + time.length
         + stored.header_bytes().map(header_length).map(delimited_length).sum::<usize>()
         + field_length(event_type)
         + stored.tag_bytes().map(field_length).sum::<usize>()
@@ -81,9 +113,7 @@ pub fn encode_entry(index: Index, logged: &LogEntry, page: &mut Vec<u8>) {
     encode_varint(length as u64, page);
     uint64::encode(INDEX, &index.0, page);
     put_bytes(PAYLOAD, &stored.payload, page);
-    if let Some(time) = time {
-        message::encode(TIME, &time, page);
-    }
+    page.extend_from_slice(&time.buffer[..time.length]);
     for (name, value) in stored.header_bytes() {
         encode_key(HEADERS, WireType::LengthDelimited, page);
         encode_varint(header_length((name, value)) as u64, page);

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use synod_log::Index;
 use synod_log::value::LogEntry;
-use synod_member::replica::entry_messages::encode_entry;
+use synod_member::replica::entry_messages::encode_entries;
 
 /// Bytes that are reserved for an entry's index, time and framing.
 const OVERHEAD_BYTES: usize = 32;
@@ -12,9 +12,7 @@ const OVERHEAD_BYTES: usize = 32;
 pub(super) fn encode_page(entries: Vec<(Index, LogEntry)>) -> Bytes {
     let mut page =
         Vec::with_capacity(entries.iter().map(|(_, logged)| logged.entry.size() + OVERHEAD_BYTES).sum());
-    for (index, logged) in &entries {
-        encode_entry(*index, logged, &mut page);
-    }
+    encode_entries(&entries, &mut page);
     // Only its length counts against the bounds of the cache.
     page.into_boxed_slice().into()
 }
