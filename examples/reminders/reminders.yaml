@@ -44,5 +44,5 @@ spec:
       securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: reminders
-          image: REGISTRY/reminders:0.4.0-dev
+          image: REGISTRY/reminders:0.4.0
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
