@@ -16,6 +16,10 @@ use crate::model::observation::{
 };
 use crate::validate::Desired;
 
+use super::reports::{
+    active_members, connected_to, find_leader, find_unreachable_leader, is_reachable, member_ordinals,
+    newest_config,
+};
 use super::{Blocker, BlockerKind, Operation, Step};
 
 /// Seconds within which the StatefulSet controller creates a missing pod, if it can.
@@ -310,92 +314,10 @@ impl<'a> View<'a> {
         Some(recorded.lost_since.as_ref()?.0)
     }
 
-    /// Whether the operator reaches no member, although the kubelets report enough of them as ready. The problem is then the
-    /// network, not the log.
-    fn are_all_unreachable(&self) -> bool {
-        let sidecar_ready =
-            self.observed.pods.values().filter(|pod| pod.sidecar_ready && !pod.deleting).count();
-        self.observed.reports.is_empty() && sidecar_ready >= majority(self.max_possible_voters())
-    }
-
     /// The most voters that the current pods can hold, for when no member reports the configuration. The spec may already
     /// want another number.
     pub(crate) fn max_possible_voters(&self) -> usize {
         usize::try_from(self.size().min(self.desired.max_voters)).unwrap_or(usize::MAX)
-    }
-
-    /// Why the membership cannot be changed now: too few voters respond, or there is no leader.
-    pub fn quorum_blocker(&self) -> Option<Blocker> {
-        if self.are_all_unreachable() {
-            return Some(Blocker::new(BlockerKind::Unreachable, self.explain_all_unreachable()));
-        }
-        let voters = self.voters();
-        if voters.is_empty() {
-            return Some(Blocker::new(BlockerKind::QuorumLost, self.explain_unknown_configuration()));
-        }
-        let connected = voters.intersection(&self.connected).count();
-        if connected < majority(voters.len()) {
-            return Some(self.minority_blocker(&voters, connected));
-        }
-        if self.leader.is_none() {
-            return Some(Blocker::new(BlockerKind::NoLeader, self.explain_no_leader()));
-        }
-        None
-    }
-
-    fn explain_all_unreachable(&self) -> String {
-        let example = match self.observed.unreachable.iter().next() {
-            Some((ordinal, why)) => format!(" ({}: {why})", self.desired.name.pod(*ordinal)),
-            None => String::new(),
-        };
-        format!(
-            "the operator reaches no member, but their kubelets report them as ready: appends probably continue{example}"
-        )
-    }
-
-    fn explain_unknown_configuration(&self) -> String {
-        let mut why = "no member that knows the configuration is reachable".to_owned();
-        if let Some(ordinal) = (0..self.size()).find(|ordinal| self.cause(*ordinal).is_some()) {
-            why += &format!(" ({})", unreachable_reason(self, ordinal));
-        }
-        if let Some(advice) = self.archive_advice() {
-            why += &format!("; if all volumes are lost, {advice}");
-        }
-        why
-    }
-
-    /// The blocker while only a minority of the voters is connected.
-    fn minority_blocker(&self, voters: &BTreeSet<MemberId>, connected: usize) -> Blocker {
-        let needed = majority(voters.len());
-        let is_active_voter =
-            |report: &&Report| report.state == MemberState::Active && voters.contains(&report.member);
-        let active = self.observed.reports.values().filter(is_active_voter).count();
-        // A partitioned leader takes the others for lost, but they can elect another one.
-        if active >= needed
-            && let Some((leader, _)) = self.leader
-        {
-            let pod = self.desired.name.pod(leader);
-            let why = format!("a quorum is reachable, but {pod} leads and is not connected to it");
-            return Blocker::new(BlockerKind::NoLeader, why);
-        }
-        let mut why = format!("{connected} of {} voters are reachable, {needed} are needed", voters.len());
-        let unreachable = (0..self.size()).filter(|ordinal| !self.observed.reports.contains_key(ordinal));
-        let reasons: Vec<String> = unreachable.map(|ordinal| unreachable_reason(self, ordinal)).collect();
-        if !reasons.is_empty() {
-            why += &format!(" ({})", reasons.join("; "));
-        }
-        Blocker::new(BlockerKind::QuorumLost, why)
-    }
-
-    fn explain_no_leader(&self) -> String {
-        let Some(leader) = self.unreachable_leader else {
-            return "a quorum is reachable and is electing a leader".to_owned();
-        };
-        let pod = match self.member_ordinals.get(&leader) {
-            Some(ordinal) => format!(" of {}", self.desired.name.pod(*ordinal)),
-            None => String::new(),
-        };
-        format!("member {leader}{pod} leads, but the operator cannot reach it")
     }
 
     /// Why the next change must wait for the previous one.
@@ -594,105 +516,6 @@ impl<'a> View<'a> {
 /// The number of members that form a quorum of `voters`.
 pub(crate) fn majority(voters: usize) -> usize {
     voters / 2 + 1
-}
-
-fn is_reachable(observed: &Observed, member: MemberId) -> bool {
-    observed.reports.values().any(|report| report.member == member)
-}
-
-/// The reports of the members of `cluster`, with their ordinals. A pod may also have an empty disk, or that of another log.
-fn reports_of(observed: &Observed, cluster: Option<ClusterId>) -> impl Iterator<Item = (&u32, &Report)> {
-    observed.reports.iter().filter(move |(_, report)| cluster.is_some() && report.cluster == cluster)
-}
-
-fn find_leader(observed: &Observed, cluster: Option<ClusterId>) -> Option<(u32, &Report)> {
-    let leaders = reports_of(observed, cluster)
-        .filter(|(_, report)| report.leads && report.state == MemberState::Active);
-    // A replaced leader may not know it yet.
-    let (ordinal, report) = leaders.max_by_key(|(_, report)| report.ballot)?;
-    Some((*ordinal, report))
-}
-
-fn newest_config(observed: &Observed, cluster: Option<ClusterId>) -> Option<&Config> {
-    let known = reports_of(observed, cluster).filter_map(|(_, report)| report.config.as_ref());
-    known.max_by_key(|config| config.version)
-}
-
-/// A leader, and the peers that it is connected to.
-fn connected_to(leader: &Report) -> BTreeSet<MemberId> {
-    let mut members = BTreeSet::from([leader.member]);
-    for peer in &leader.peers {
-        if peer.connected {
-            members.insert(peer.member);
-        }
-    }
-    members
-}
-
-/// The members that report themselves as active, and the unreachable leader that they follow.
-fn active_members(
-    observed: &Observed,
-    cluster: Option<ClusterId>,
-    unreachable_leader: Option<MemberId>,
-) -> BTreeSet<MemberId> {
-    let mut members = BTreeSet::from_iter(unreachable_leader);
-    for (_, report) in reports_of(observed, cluster) {
-        // One that does not follow the others' leader may be cut off from them.
-        let may_be_cut_off = unreachable_leader.is_some() && report.leader != unreachable_leader;
-        if report.state == MemberState::Active && !may_be_cut_off {
-            members.insert(report.member);
-        }
-    }
-    members
-}
-
-/// The unreachable leader that members follow, if they form a quorum with it.
-fn find_unreachable_leader(
-    observed: &Observed,
-    cluster: Option<ClusterId>,
-    config: Option<&Config>,
-) -> Option<MemberId> {
-    let voters: BTreeSet<MemberId> = config?.voters().map(|voter| voter.member).collect();
-    let is_active_voter = |report: &&Report| {
-        report.cluster == cluster && report.state == MemberState::Active && voters.contains(&report.member)
-    };
-    let active_voters = observed.reports.values().filter(is_active_voter);
-    // One that is partitioned from the others knows no leader, whatever its ballot is.
-    let newest = active_voters.clone().max_by_key(|report| (report.leader.is_some(), report.ballot))?;
-    let leader = newest.leader?;
-    // A reachable member speaks for itself, and has said that it does not lead.
-    if !voters.contains(&leader) || is_reachable(observed, leader) {
-        return None;
-    }
-    let followers = active_voters.filter(|report| report.leader == Some(leader)).count();
-    (followers + 1 >= majority(voters.len())).then_some(leader)
-}
-
-/// The ordinals of members: from the reports first, then from the identity annotations on PVCs, then from the names in the
-/// configuration.
-fn member_ordinals(
-    desired: &Desired,
-    observed: &Observed,
-    config: Option<&Config>,
-) -> BTreeMap<MemberId, u32> {
-    let mut member_ordinals = BTreeMap::new();
-    // The weakest evidence goes first, and is overwritten by better evidence.
-    for member in config.map(|config| config.members.as_slice()).unwrap_or_default() {
-        if let Some(ordinal) = desired.name.ordinal_of_pod(&member.name) {
-            member_ordinals.insert(member.member, ordinal);
-        }
-    }
-    for (ordinal, pvc) in &observed.pvcs {
-        if let Some(member) = pvc.member
-            && pvc.retired.is_none()
-        {
-            member_ordinals.insert(member, *ordinal);
-        }
-    }
-    for (ordinal, report) in &observed.reports {
-        member_ordinals.insert(report.member, *ordinal);
-    }
-    member_ordinals
 }
 
 /// Why the member at an ordinal is unreachable, as a message.

@@ -1,0 +1,93 @@
+//! Explains why a cluster has no quorum or no leader.
+
+use std::collections::BTreeSet;
+
+use crate::model::names::MemberId;
+use crate::model::observation::{MemberState, Report};
+
+use super::view::{View, majority, unreachable_reason};
+use super::{Blocker, BlockerKind};
+
+impl View<'_> {
+    /// Why the membership cannot be changed now: too few voters respond, or there is no leader.
+    pub fn quorum_blocker(&self) -> Option<Blocker> {
+        if self.are_all_unreachable() {
+            return Some(Blocker::new(BlockerKind::Unreachable, self.explain_all_unreachable()));
+        }
+        let voters = self.voters();
+        if voters.is_empty() {
+            return Some(Blocker::new(BlockerKind::QuorumLost, self.explain_unknown_configuration()));
+        }
+        let connected = voters.intersection(&self.connected).count();
+        if connected < majority(voters.len()) {
+            return Some(self.minority_blocker(&voters, connected));
+        }
+        if self.leader.is_none() {
+            return Some(Blocker::new(BlockerKind::NoLeader, self.explain_no_leader()));
+        }
+        None
+    }
+
+    /// Whether the operator reaches no member, although the kubelets report enough of them as ready. The problem is then the
+    /// network, not the log.
+    fn are_all_unreachable(&self) -> bool {
+        let sidecar_ready =
+            self.observed.pods.values().filter(|pod| pod.sidecar_ready && !pod.deleting).count();
+        self.observed.reports.is_empty() && sidecar_ready >= majority(self.max_possible_voters())
+    }
+
+    fn explain_all_unreachable(&self) -> String {
+        let example = match self.observed.unreachable.iter().next() {
+            Some((ordinal, why)) => format!(" ({}: {why})", self.desired.name.pod(*ordinal)),
+            None => String::new(),
+        };
+        format!(
+            "the operator reaches no member, but their kubelets report them as ready: appends probably continue{example}"
+        )
+    }
+
+    fn explain_unknown_configuration(&self) -> String {
+        let mut why = "no member that knows the configuration is reachable".to_owned();
+        if let Some(ordinal) = (0..self.size()).find(|ordinal| self.cause(*ordinal).is_some()) {
+            why += &format!(" ({})", unreachable_reason(self, ordinal));
+        }
+        if let Some(advice) = self.archive_advice() {
+            why += &format!("; if all volumes are lost, {advice}");
+        }
+        why
+    }
+
+    /// The blocker while only a minority of the voters is connected.
+    fn minority_blocker(&self, voters: &BTreeSet<MemberId>, connected: usize) -> Blocker {
+        let needed = majority(voters.len());
+        let is_active_voter =
+            |report: &&Report| report.state == MemberState::Active && voters.contains(&report.member);
+        let active = self.observed.reports.values().filter(is_active_voter).count();
+        // A partitioned leader takes the others for lost, but they can elect another one.
+        if active >= needed
+            && let Some((leader, _)) = self.leader
+        {
+            let pod = self.desired.name.pod(leader);
+            let why = format!("a quorum is reachable, but {pod} leads and is not connected to it");
+            return Blocker::new(BlockerKind::NoLeader, why);
+        }
+        let mut why = format!("{connected} of {} voters are reachable, {needed} are needed", voters.len());
+        let unreachable = (0..self.size()).filter(|ordinal| !self.observed.reports.contains_key(ordinal));
+        let reasons: Vec<String> = unreachable.map(|ordinal| unreachable_reason(self, ordinal)).collect();
+        if !reasons.is_empty() {
+            why += &format!(" ({})", reasons.join("; "));
+        }
+        Blocker::new(BlockerKind::QuorumLost, why)
+    }
+
+    fn explain_no_leader(&self) -> String {
+        let Some(leader) = self.unreachable_leader else {
+            return "a quorum is reachable and is electing a leader".to_owned();
+        };
+        let pod = match self.member_ordinals.get(&leader) {
+            Some(ordinal) => format!(" of {}", self.desired.name.pod(*ordinal)),
+            None => String::new(),
+        };
+        format!("member {leader}{pod} leads, but the operator cannot reach it")
+    }
+}
