@@ -151,7 +151,7 @@ cover: rust $(TARPAULIN) ## Line coverage of sidecar/log and sidecar/paxos by th
 
 ##@ Benchmarks
 
-bench: rust ## Run a benchmark: make bench NAME=applications [ARGS=--help]; without NAME, list the benchmarks
+bench: rust ## Run a benchmark: make bench NAME=results [ARGS=--help]; without NAME, list the benchmarks
 	@tests/bench/run '$(call explicit,NAME)' $(ARGS)
 
 ##@ Releases and dependencies

@@ -1,61 +1,35 @@
-//! The README and the known limitations quote the figures of the benchmark pages.
+//! The README and the known limitations quote the figures of the page of results.
 
 use std::fs;
 
 use synod_repository::workspace;
 
-fn read(path: &str) -> String {
-    fs::read_to_string(workspace().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
-}
+const RESULTS: &str = "docs/reference/benchmarks/README.md";
 
-/// The cells of each row of the Markdown tables in `text`, including the headings.
-fn rows(text: &str) -> Vec<Vec<&str>> {
-    let lines = text.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix('|'));
-    let without_separators = lines.filter(|line| !line.starts_with("---"));
-    without_separators.map(|line| line.split('|').map(str::trim).collect()).collect()
-}
-
-/// The median in a cell such as `572 (535 to 661)`.
-fn median(cell: &str) -> &str {
-    cell.split_once(" (").map_or(cell, |(median, _range)| median)
+/// The cells of each row of the table that `synod-bench page` has written into a page under this name.
+fn table(path: &str, name: &str) -> Vec<Vec<String>> {
+    let page = fs::read_to_string(workspace().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"));
+    let (_, block) = page.split_once(&format!("<!-- {name}:")).expect("the block begins");
+    let (block, _) = block.split_once(&format!("<!-- end of {name}")).expect("the block ends");
+    let lines = block.lines().filter_map(|line| line.strip_prefix("| ")?.strip_suffix('|'));
+    lines.map(|line| line.split('|').map(|cell| cell.trim().to_owned()).collect()).collect()
 }
 
 #[test]
 fn readme_has_the_measured_rates() {
-    let (readme, figures) = (read("README.md"), read("docs/reference/benchmarks/figures.md"));
-    let local_parts = figures.split("\n## ").filter(|part| !part.starts_with("`cloud"));
-    let measured: Vec<_> = local_parts.flat_map(rows).collect();
-
-    let (_, summary) = readme.split_once("<!-- summary").expect("the README has a summary");
-    let (summary, _) = summary.split_once("<!-- end of summary").expect("the summary ends");
-    let summary = rows(summary);
-    let (systems, workloads) = summary.split_first().expect("the summary is a table");
-    assert!(workloads.len() >= 4, "only {workloads:?} were found");
-    for workload in workloads {
-        for (system, quoted) in systems.iter().zip(workload).skip(1) {
-            let row = measured.iter().find(|row| row.starts_with(&[workload[0], system]));
-            assert_eq!(*quoted, row.map_or("", |row| median(row[2])), "{}: {system}", workload[0]);
-        }
-    }
+    let quoted = table("README.md", "summary");
+    assert!(quoted.len() > 4, "only {quoted:?} were found");
+    assert_eq!(quoted, table(RESULTS, "summary"));
 }
 
 #[test]
-fn sentences_have_the_measured_ratios_to_kafka() {
-    const BOTH: &[&str] = &["README.md", "docs/reference/limitations.md"];
-    const LIMITATIONS: &[&str] = &["docs/reference/limitations.md"];
-    let benchmarks = read("docs/reference/benchmarks/README.md");
-    let targets = rows(&benchmarks);
-    let column = targets[0].iter().position(|heading| *heading == "measured").expect("a column of results");
-    for (workload, words_after_ratio, pages) in [
-        ("appends, 256 clients", "of its rate with 256 clients", BOTH),
-        ("appends, 1 client", "with one client", BOTH),
-        ("appends, 16 clients, batches of 100", "in batches of 100", LIMITATIONS),
-        ("reading in order", "of Kafka's rate", LIMITATIONS),
-    ] {
-        let row = targets.iter().find(|row| row.starts_with(&[workload, "times Kafka, no syncs"]));
-        let phrase = format!("{} {words_after_ratio}", median(row.expect(workload)[column]));
-        for page in pages {
-            assert!(read(page).contains(&phrase), "{page} must say \"{phrase}\", as the benchmarks do");
-        }
-    }
+fn limitations_have_every_missed_target() {
+    let missed = |rows: Vec<Vec<String>>| {
+        let missed = rows.into_iter().filter(|row| row.last().is_some_and(|verdict| verdict == "**missed**"));
+        // Each table leaves out its own empty columns.
+        Vec::from_iter(missed.map(|row| Vec::from_iter(row.into_iter().filter(|cell| !cell.is_empty()))))
+    };
+    let targets = table(RESULTS, "targets");
+    assert!(targets.len() > 10, "only {targets:?} were found");
+    assert_eq!(missed(table("docs/reference/limitations.md", "misses")), missed(targets));
 }
