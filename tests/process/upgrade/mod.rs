@@ -5,8 +5,7 @@
 //! The newer one is this build with the format level that exists only in tests (docs: design/compatibility.md, "The
 //! test level").
 
-mod fixture;
-mod stopped;
+mod recorded;
 mod unsupported;
 
 use crate::common::{Cluster, Member, stderr, until};
@@ -23,10 +22,17 @@ const NEW_LEVEL: u32 = OLD_LEVEL + 1;
 
 /// The program of the baseline; `None` until there is a release.
 static BASELINE: LazyLock<Option<PathBuf>> =
-    LazyLock::new(|| fixture::run(&mut Command::new(file("baseline"))).lines().next().map(PathBuf::from));
+    LazyLock::new(|| run(&mut Command::new(file("baseline"))).lines().next().map(PathBuf::from));
 
 fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/process/upgrade").join(name)
+}
+
+/// Runs a command that must succeed, and returns its output.
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {}", stderr(&output));
+    String::from_utf8(output.stdout).unwrap()
 }
 
 async fn start_baseline() -> Cluster {

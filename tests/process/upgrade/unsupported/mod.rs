@@ -3,7 +3,7 @@
 //!
 //! The test `guides::migrate` imports its export.
 
-use super::fixture::run;
+use super::run;
 use crate::common::{Member, binary, stderr};
 use std::path::Path;
 use std::process::{Command, Output};

@@ -1,0 +1,27 @@
+# Functions of the scripts `record` and `continue`. They set `program`, `endpoint` and SYNOD_SOCKET.
+
+set -o errtrace
+trap 'echo "${BASH_SOURCE[0]##*/}:$LINENO: failed: $BASH_COMMAND" >&2' ERR
+
+synod() { "$program" "$@"; }
+
+# Runs a command as a client of the grant whose credentials are in `access`.
+remote() { SYNOD_ENDPOINT="$endpoint" SYNOD_TOKEN_FILE=access/token SYNOD_CA_FILE=access/ca.crt synod "$@"; }
+
+# http METHOD PATH [OPTION...]
+http() { curl --silent --show-error --fail-with-body --unix-socket "$SYNOD_SOCKET" --request "$1" "http://synod/v1/$2" "${@:3}"; }
+
+# field NAME: prints the value of each field with this name in the JSON on standard input. A value must have no comma or quote.
+field() { grep -oE "\"$1\": ?\"?[^\",}]+" | sed -E 's/^[^:]*: ?"?//'; }
+
+# claim QUEUE: leases a job, and prints its receipt.
+claim() { http POST "queues/$1/claim?worker=w&wait_ms=30000" | field receipt; }
+
+# await PATTERN COMMAND...: repeats the command until its output matches.
+await() {
+  local deadline=$((SECONDS + 120))
+  until "${@:2}" | grep -E "$1" > /dev/null; do
+    ((SECONDS < deadline)) || { echo "\`${*:2}\` never printed $1" >&2; return 1; }
+    sleep 0.1
+  done
+}
