@@ -66,15 +66,13 @@ fn seeds_decode_and_keep_their_bytes() {
         let (_, decode) =
             DECODERS.iter().find(|(decoder, _)| *decoder == target).expect("seeds are for decoders");
         decode(&bytes);
-        if std::env::var_os("UPDATE").is_some() {
+        let path = corpus(target).join(&name);
+        let is_golden = ["call", "value", "snapshot", "genesis"].contains(&target);
+        if std::env::var_os("UPDATE").is_some() && !(is_golden && path.exists()) {
             std::fs::create_dir_all(corpus(target)).expect("the corpus can be written");
-            std::fs::write(corpus(target).join(name), &bytes).expect("the corpus can be written");
-        } else if ["call", "value", "snapshot", "genesis"].contains(&target) {
-            assert_eq!(
-                std::fs::read(corpus(target).join(&name)).ok(),
-                Some(bytes),
-                "{target}/{name} has changed"
-            );
+            std::fs::write(path, &bytes).expect("the corpus can be written");
+        } else if is_golden {
+            assert_eq!(std::fs::read(path).ok(), Some(bytes), "{target}/{name} has changed");
         }
     }
 }

@@ -6,15 +6,22 @@ use prost::Message as _;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::Genesis;
-use synod_log::history::{Content, HistoryFile, HistoryOperation, Outcome, Progress, Range, Report, Work};
+use synod_log::backup::{ProvenanceOperation, SpecRecord};
+use synod_log::deletion::{FollowUp, Inventory, KnownCopy, Lane, RestoreRecord};
+use synod_log::history::{
+    AcceptedLoss, Content, HistoryFile, HistoryOperation, Outcome, Progress, Range, Report, Work,
+};
 use synod_log::membership::{Change, ConfigurationEntry};
 use synod_log::query::TermKey;
+use synod_log::queues::{JobAction, JobPosition, QueueAction, QueueOperation};
 use synod_log::retention::{Lifetime, Policy, Rule, Selector};
+use synod_log::schedules::{Advance, ScheduleAction, ScheduleOperation, TickCursor};
 use synod_log::settings::Settings;
 use synod_log::state_machine::SystemState;
 use synod_log::value::{
-    Append, Command, Condition, ConsumerOperation, DemotionOperation, Entry, Identity, Operation, Origin,
-    SessionOperation, SystemEntryKind, Value,
+    Append, ArchiveOperation, Checkpoint, CheckpointOperation, ClockOperation, Command, Condition,
+    ConsumerOperation, DemotionOperation, Entry, Identity, Operation, Origin, SessionOperation,
+    SystemEntryKind, Value,
 };
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Incarnation, Index, Input, Instant, MemberId, Node,
@@ -48,6 +55,11 @@ pub(crate) fn all_seeds() -> Vec<Seed> {
     let time = Some(Time(1));
     let compact = Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, time, commands };
     seeds.push(("value", "seed-compact".into(), compact.encode().to_vec()));
+    for (name, operations) in
+        [("seed-rare", rare_operations()), ("seed-rare-history", rare_history_operations())]
+    {
+        seeds.push(("value", name.into(), Value::internal_batch(Ballot::ZERO, operations).encode().to_vec()));
+    }
     let single = Genesis { members: BTreeMap::from([(MemberId(9), "alone".to_owned())]), ..genesis() };
     let other = Genesis { alpha: 2, ..genesis() };
     for (at, genesis) in [genesis(), single, other].iter().enumerate() {
@@ -142,6 +154,64 @@ fn operations() -> Vec<Operation> {
         HistoryOperation::Begin(Work::Rewrite(range)).into(),
         HistoryOperation::Report(Box::new(report)).into(),
         HistoryOperation::Progress(MemberId(1), Progress::default()).into(),
+    ]
+}
+
+/// Operations that the recorded volumes lack (docs: design/compatibility.md, "Golden files").
+fn rare_operations() -> Vec<Operation> {
+    let checkpoint = Checkpoint { index: Index(1), length: 2, digest: synod_log::Digest([7; 32]) };
+    let record = SpecRecord { version: 1, data: Bytes::from_static(b"spec") };
+    let retry = QueueAction::Jobs { action: JobAction::RetryNow, indexes: vec![Index(2)], generation: 3 };
+    let advance = Advance { revision: 1, cursor: TickCursor { through: Time(2), next: Some(Time(3)) } };
+    let advance = ScheduleOperation { name: "name".into(), action: ScheduleAction::Advance(advance) };
+    vec![
+        Operation::Checkpoint(CheckpointOperation::Prune { name: "name".into() }),
+        Operation::Checkpoint(CheckpointOperation::Replace {
+            name: "name".into(),
+            checkpoints: vec![checkpoint],
+        }),
+        Operation::Archive(ArchiveOperation::Hold { destination: 1 }),
+        Operation::Archive(ArchiveOperation::Release),
+        Operation::Queue(Box::new(QueueOperation { name: "name".into(), action: retry })),
+        Operation::Schedule(Box::new(advance)),
+        Operation::ForceTrim(Slot(1)),
+        Operation::Clock(ClockOperation::Rewind(Time(1))),
+        Operation::Provenance(ProvenanceOperation::PutRecord(record)),
+        Operation::Provenance(ProvenanceOperation::Continue {
+            source: CLUSTER,
+            successor: ClusterId([8; 16]),
+        }),
+    ]
+}
+
+/// Like [`rare_operations`].
+fn rare_history_operations() -> Vec<Operation> {
+    let restore =
+        RestoreRecord { source: CLUSTER, cluster: ClusterId([8; 16]), location: "url".into(), is_copy: true };
+    let copy = KnownCopy { is_standby: true, location: "standby".into(), clean_through: Index(3) };
+    let inventory = Inventory {
+        location: "url".into(),
+        own_archive: "own".into(),
+        through: Index(1),
+        keep: Some(Duration::from_secs(2)),
+        copies: BTreeMap::from([("name".to_owned(), copy)]),
+    };
+    let loss =
+        AcceptedLoss { categories: vec!["order".into()], types: vec!["placed".into()], lost_files: true };
+    let to = JobPosition { jiffy: 3, index: Index(4) };
+    let expiry =
+        FollowUp::Expiry { lane: Lane::CategoryAge, name: "order".into(), version: 2, to, checked: Index(5) };
+    vec![
+        HistoryOperation::ArchivePurged { destination: 1, through: Index(2) }.into(),
+        HistoryOperation::SetEpochTime(Time(1)).into(),
+        HistoryOperation::Restored(restore).into(),
+        HistoryOperation::Inventory(inventory).into(),
+        HistoryOperation::ForgetCopy("name".into()).into(),
+        HistoryOperation::Abandon(Range { after: Index(1), through: Index(2) }).into(),
+        HistoryOperation::AcceptLoss(loss).into(),
+        HistoryOperation::FollowUp(expiry).into(),
+        HistoryOperation::SetTiering { is_enabled: true, local_bytes: Some(1) }.into(),
+        HistoryOperation::ResetTiering.into(),
     ]
 }
 

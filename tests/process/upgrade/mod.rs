@@ -5,6 +5,7 @@
 //! The newer one is this build with the format level that exists only in tests (docs: design/compatibility.md, "The
 //! test level").
 
+mod encodings;
 mod recorded;
 mod unsupported;
 
