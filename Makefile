@@ -69,6 +69,7 @@ fix: rust ## Format the code and regenerate the generated files
 verify: rust $(NEXTEST) $(DENY) $(BUF) ## Check without changing: format, clippy, protos, bans, licences, sources, generated files, suites
 	@cargo fmt --all --check
 	@$(BUF) lint proto
+	@$(BUF) breaking proto --against proto/baseline.binpb --exclude-imports
 	@cargo clippy --workspace --all-targets --locked -- --deny warnings
 	@$(DENY) --log-level warn check bans licenses sources
 	@$(call run,crdgen) --check

@@ -1,4 +1,4 @@
-# `make verify` runs `buf lint`.
+# `make verify` runs `buf lint`, and `buf breaking` against baseline.binpb, the schema of the last release.
 version: v2
 modules:
   - path: proto
@@ -14,3 +14,6 @@ lint:
     RPC_REQUEST_RESPONSE_UNIQUE: [proto/synod/admin, proto/synod/v1/cluster.proto]
     RPC_REQUEST_STANDARD_NAME: [proto/synod/admin]
     RPC_RESPONSE_STANDARD_NAME: [proto/synod/admin]
+# Also for the internal packages: during an upgrade, members and the operator of two versions speak them.
+breaking:
+  use: [FILE]

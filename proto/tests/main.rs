@@ -1,7 +1,6 @@
-//! Tests of the wire formats: compatibility and documentation.
+//! Tests of the wire formats: documentation and JSON.
 #![allow(clippy::unwrap_used)]
 
-mod compatible;
 mod documented;
 #[cfg(feature = "json")]
 mod json;
