@@ -162,7 +162,7 @@ release: sbom ## Build images, install.yaml, chart, archives, SDK packages and S
 	@$(if $(PROGRAMS),,release/programs)
 	@rm -rf target/dist
 	@release/package '$(or $(PROGRAMS),target/programs)' target/dist $(REGISTRY)
-	@release/sdks target/dist
+	@release/sdks '$(or $(PROGRAMS),target/programs)' target/dist
 	@cp target/sbom/*.json target/dist/
 	@cd target/dist && find . -maxdepth 1 -type f ! -name SHA256SUMS -printf '%P\n' | LC_ALL=C sort | xargs sha256sum | tee SHA256SUMS
 	@$(if $(REGISTRY),release/push target/dist)
