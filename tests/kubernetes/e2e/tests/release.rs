@@ -1,5 +1,5 @@
 //! `make install`: from a clone to a running log, with images that the nodes pull from a real registry or get
-//! as in kind. Also the Dockerfiles and compose.yaml.
+//! as in kind. Also the released chart, the Dockerfiles and compose.yaml.
 
 use std::fs;
 use std::net::TcpStream;
@@ -20,30 +20,61 @@ impl Drop for Registry {
     }
 }
 
-#[test]
-#[ignore = "suite: e2e, needs: the local cluster"]
-fn exclusive_make_install_runs_images_from_a_registry() {
-    let test = Test::new("release");
-    test.uninstall_operator();
+/// Starts a registry from which the nodes can pull, and returns it with its address.
+fn start_registry(test: &Test) -> (Registry, String) {
     // In the control plane's network namespace, which both this machine and the nodes can reach.
     let layout = test.local().layout();
     let address = format!("{}:5000", layout.link.cluster());
     let crane = run::output(&mut Command::new(root().join("release/crane"))).unwrap();
     let mut serve = Command::new("ip");
     serve.args(["netns", "exec", &layout.netns(), crane.trim(), "registry", "serve", "--address", &address]);
-    let _registry = Registry(serve.stderr(Stdio::null()).spawn().unwrap());
+    let registry = Registry(serve.stderr(Stdio::null()).spawn().unwrap());
     test.wait("the registry", 30, || TcpStream::connect(&address).ok());
     for node in test.local().nodes() {
         let folder = node.state.join("registries").join(&address);
         fs::create_dir_all(&folder).unwrap();
         fs::write(folder.join("hosts.toml"), format!("server = \"http://{address}\"\n")).unwrap();
     }
+    (registry, address)
+}
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn exclusive_make_install_runs_images_from_a_registry() {
+    let test = Test::new("release");
+    test.uninstall_operator();
+    let (_registry, address) = start_registry(&test);
 
     let folder = tempfile::tempdir().unwrap();
     fs::copy(test.local().kubeconfig(), folder.path().join("kubeconfig")).unwrap();
     let container = install_and_append(&test, folder.path(), &format!("{address}/team"));
     let image = container["imageID"].to_string();
     assert!(image.contains(&format!("{address}/team/synod-sidecar@sha256:")), "{image}");
+}
+
+/// The chart and the images are packaged and pushed as in `make release`, from `PROGRAMS` or `target/programs`.
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn exclusive_released_chart_runs_the_readme() {
+    let test = Test::new("released-chart");
+    test.uninstall_operator();
+    let (_registry, address) = start_registry(&test);
+    let programs = std::env::var("PROGRAMS").unwrap_or_else(|_| "target/programs".to_owned());
+    let dist = tempfile::tempdir().unwrap();
+    let mut package = Command::new(root().join("release/package"));
+    package.current_dir(root()).arg(programs).arg(dist.path()).arg(format!("{address}/chart"));
+    run::output(&mut package).unwrap();
+    run::output(Command::new(root().join("release/push")).arg(dist.path())).unwrap();
+
+    let chart = format!("{}/synod-chart-{}.tgz", dist.path().display(), env!("CARGO_PKG_VERSION"));
+    let no_values = serde_json::Value::Null;
+    test.try_helm(&["install", "synod", &chart, "--wait", "--timeout", "180s"], &no_values).unwrap();
+    let curl = synod_cluster::images::readme_image(test.local().layout()).unwrap();
+    test.local().load_images(&[curl]).unwrap();
+    crate::guides::follow_on_cluster(&test, "README.md", str::to_owned);
+    let pod = test.get("pod", "hello-0")["spec"].to_string();
+    assert!(pod.contains(&format!("{address}/chart/synod-sidecar@sha256:")), "{pod}");
+    test.try_helm(&["uninstall", "synod", "--wait"], &no_values).unwrap();
 }
 
 /// kind needs Docker. Its stand-in imports the archive into each node's containerd, with the flags that kind uses.
