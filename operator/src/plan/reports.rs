@@ -1,4 +1,4 @@
-//! Combines the reports of the members, which may contradict each other, into the facts of a [`View`](super::view::View).
+//! Combines the reports of the members, which may contradict each other, into the facts of the planner's view.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +6,10 @@ use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{Config, MemberState, Observed, Report};
 use crate::validate::Desired;
 
-use super::view::majority;
+/// The number of members that form a quorum of `voters`.
+pub(crate) fn majority(voters: usize) -> usize {
+    voters / 2 + 1
+}
 
 pub(super) fn is_reachable(observed: &Observed, member: MemberId) -> bool {
     observed.reports.values().any(|report| report.member == member)

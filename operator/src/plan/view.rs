@@ -16,6 +16,7 @@ use crate::model::observation::{
 };
 use crate::validate::Desired;
 
+pub(crate) use super::reports::majority;
 use super::reports::{
     active_members, connected_to, find_leader, find_unreachable_leader, is_reachable, member_ordinals,
     newest_config,
@@ -511,11 +512,6 @@ impl<'a> View<'a> {
         }
         OperationType::Grow
     }
-}
-
-/// The number of members that form a quorum of `voters`.
-pub(crate) fn majority(voters: usize) -> usize {
-    voters / 2 + 1
 }
 
 /// Why the member at an ordinal is unreachable, as a message.
