@@ -2,7 +2,6 @@
 
 use super::Sizes;
 use super::plan::System;
-use super::stages::StageTime;
 use super::timeline::Timeline;
 use crate::report::{Report, Run};
 use serde::{Deserialize, Serialize};
@@ -40,6 +39,14 @@ pub(crate) struct Row {
 pub(crate) struct SampledTurn {
     pub(crate) turn: Measurement,
     pub(crate) stages: Vec<StageTime>,
+}
+
+/// The CPU time of a stage for one operation, in microseconds.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct StageTime {
+    pub(super) stage: String,
+    pub(super) leader_us: f64,
+    pub(super) follower_us: f64,
 }
 
 /// The disk and the network at the start of a round.

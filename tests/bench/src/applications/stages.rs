@@ -1,10 +1,9 @@
 //! The CPU time of a member by stage, from samples of its stacks. It needs `perf`, and an executable with symbols.
 
 use super::plan::{self, System};
-use super::results::{Results, SampledTurn};
+use super::results::{Results, SampledTurn, StageTime};
 use super::tables::{markdown, number};
 use anyhow::{Context, ensure};
-use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::process::{Child, Command};
@@ -51,14 +50,6 @@ impl Stage {
         let has_thread = self.threads.is_empty() || self.threads.contains(&thread);
         has_thread && (self.frames.is_empty() || self.frames.iter().any(|frame| stack.contains(frame)))
     }
-}
-
-/// The CPU time of a stage for one operation, in microseconds.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct StageTime {
-    pub(super) stage: String,
-    pub(super) leader_us: f64,
-    pub(super) follower_us: f64,
 }
 
 /// What each stage of a tagged append should cost at the leader and at a follower, in microseconds. The design estimated these
