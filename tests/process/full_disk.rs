@@ -143,7 +143,9 @@ async fn full_disks_reject_appends_only() {
         // With the hysteresis, and the space for a rewrite.
         assert!(member.metric("synod_disk_free_bytes") < 2 * RESERVE);
         let disk = member.status().await.disk.unwrap();
-        assert_eq!((disk.space_level(), disk.reserve_bytes), (SpaceLevel::Full, RESERVE));
+        // A member uses its reserve for a seal, and for the entries of a quorum that still has space.
+        assert!(matches!(disk.space_level(), SpaceLevel::Full | SpaceLevel::Spent), "{disk:?}");
+        assert_eq!(disk.reserve_bytes, RESERVE);
         assert!(member.ready().await.ready, "reads go on");
     }
     for member in &cluster.members {
