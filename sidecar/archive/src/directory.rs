@@ -1,7 +1,7 @@
 //! A local directory as an object store.
 //!
 //! It replaces the listings of [`LocalFileSystem`], which fail at the first foreign name that is no valid key, and leave
-//! out a file whose metadata cannot be read.
+//! out a file whose metadata cannot be read. It also deletes the temporary files that a killed uploader leaves.
 
 use crate::foreign;
 use futures::stream::{self, BoxStream};
@@ -14,10 +14,14 @@ use object_store::{
 };
 use std::fs::{self, DirEntry};
 use std::io::{self, ErrorKind};
+use std::path::PathBuf;
+use std::time::Duration;
 use synod_log::ClusterId;
 
 /// Levels of directories that a listing enters: more than an archive has. The bound ends cycles of symbolic links.
 const MAX_DEPTH: usize = 3;
+/// An upload whose temporary file does not change for this long is abandoned. If it was only slow, it fails and is retried.
+const ABANDONED_AFTER: Duration = Duration::from_secs(15);
 
 /// The root of the file system.
 #[derive(Debug)]
@@ -43,6 +47,8 @@ struct Walk {
     objects: Vec<ObjectMeta>,
     /// The directories that were not entered.
     directories: Vec<Path>,
+    /// The temporary files of uploads, which are named `OBJECT#NUMBER`.
+    uploads: Vec<PathBuf>,
 }
 
 impl Walk {
@@ -70,8 +76,10 @@ impl Walk {
                 foreign::warn(&entry.path().to_string_lossy());
                 continue;
             };
-            // An upload in progress.
-            if name.as_ref().contains('#') {
+            if let Some((_, suffix)) = name.as_ref().rsplit_once('#') {
+                if suffix.parse::<u32>().is_ok() {
+                    self.uploads.push(entry.path());
+                }
                 continue;
             }
             let Err(error) = self.add(&entry, dir.clone().join(name.clone()), depth) else { continue };
@@ -112,6 +120,38 @@ fn is_foreign(entry: &DirEntry, name: &str) -> bool {
     let is_broken_link = entry.path().is_symlink() && !entry.path().exists();
     let has_foreign_name = !name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     has_foreign_name || (is_broken_link && name.parse::<ClusterId>().is_err())
+}
+
+/// Deletes the temporary files of abandoned uploads below `root`. No listing shows them, so expiry would leave them forever,
+/// with entries that were erased since. Returns at once if there is no temporary file.
+///
+/// The files are observed twice, because the clock of a file server may differ from this machine's.
+pub(crate) async fn delete_abandoned_uploads(root: Path) -> Result<()> {
+    let uploads = Walk::run(root, Path::default(), MAX_DEPTH).await?.uploads;
+    if uploads.is_empty() {
+        return Ok(());
+    }
+    let version = |file: &PathBuf| {
+        let metadata = fs::symlink_metadata(file).ok().filter(fs::Metadata::is_file)?;
+        Some((metadata.len(), metadata.modified().ok()?))
+    };
+    let observe = move || Vec::from_iter(uploads.into_iter().map(|file| (version(&file), file)));
+    let observed = tokio::task::spawn_blocking(observe).await?;
+    tokio::time::sleep(ABANDONED_AFTER).await;
+    let delete = move || {
+        for (before, file) in observed {
+            let is_abandoned = before.is_some() && version(&file) == before;
+            if is_abandoned
+                && let Err(error) = fs::remove_file(&file)
+                && error.kind() != ErrorKind::NotFound
+            {
+                let source = format!("{} cannot be deleted: {error}", file.display()).into();
+                return Err(object_store::Error::Generic { store: "directory", source });
+            }
+        }
+        Ok(())
+    };
+    tokio::task::spawn_blocking(delete).await?
 }
 
 #[async_trait::async_trait]

@@ -135,6 +135,7 @@ impl Location {
             secrets.credentials.values().filter(|value| value.len() >= 8).cloned().collect();
         repository.endpoint.clone_from(&self.endpoint);
         repository.fingerprint = secrets.fingerprint();
+        repository.is_file_system = self.scheme_and_rest().0 == "file";
         Ok(repository)
     }
 
@@ -163,9 +164,14 @@ impl Location {
         Ok(())
     }
 
+    /// Splits the URL at `://`. A plain path has the scheme `file`.
+    fn scheme_and_rest(&self) -> (&str, &str) {
+        self.url.split_once("://").unwrap_or(("file", &self.url))
+    }
+
     /// Returns the store, and the path within it.
     fn connect(&self, secrets: &Secrets) -> Result<(Arc<dyn ObjectStore>, String)> {
-        let (scheme, rest) = self.url.split_once("://").unwrap_or(("file", &self.url));
+        let (scheme, rest) = self.scheme_and_rest();
         if scheme != "s3" && (self.virtual_hosted || self.kms_key_id.is_some() || self.disable_checksums) {
             return Err(Error::config(
                 "url",

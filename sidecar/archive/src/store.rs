@@ -7,7 +7,7 @@ use crate::limits::{BLOCK_BYTES, OBJECT_BYTES};
 use crate::marker::TakeoverMarker;
 use crate::names::{BranchId, CheckpointPart, Name, PART_BYTES, SlotsName};
 use crate::records::{Heartbeat, Prefix, Slots, Verification};
-use crate::{foreign, format};
+use crate::{directory, foreign, format};
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -56,6 +56,8 @@ pub struct Repository {
     pub(crate) redactions: Vec<String>,
     /// A digest of the files that it was opened with.
     pub(crate) fingerprint: Vec<u8>,
+    /// Whether the store is a file system, where an interrupted upload leaves a temporary file.
+    pub(crate) is_file_system: bool,
 }
 
 impl std::fmt::Debug for Repository {
@@ -68,8 +70,19 @@ impl Repository {
     /// The directory `prefix` of a store. [`Location::open`](crate::Location::open) creates one from settings.
     pub fn new(store: Arc<dyn ObjectStore>, prefix: Path, keys: Keys) -> Repository {
         let (label, keys, traffic) = (prefix.to_string(), Arc::new(keys), Arc::default());
-        let (endpoint, digests, redactions, fingerprint) = Default::default();
-        Repository { store, prefix, keys, traffic, label, endpoint, digests, redactions, fingerprint }
+        let (endpoint, digests, redactions, fingerprint, is_file_system) = Default::default();
+        Repository {
+            store,
+            prefix,
+            keys,
+            traffic,
+            label,
+            endpoint,
+            digests,
+            redactions,
+            fingerprint,
+            is_file_system,
+        }
     }
 
     pub(crate) fn is_same_directory(&self, other: &Repository) -> bool {
@@ -314,6 +327,19 @@ impl Archive {
         // Even an empty object has a block, which carries the flag that it is the last.
         let starts = (0..content.len().max(1)).step_by(BLOCK_BYTES);
         self.put_blocks(name, starts.map(|at| content.slice(at..content.len().min(at + BLOCK_BYTES)))).await
+    }
+
+    /// Deletes what interrupted uploads have left in a directory. It takes 15 s if an upload is unfinished. In a bucket,
+    /// such an upload leaves nothing.
+    ///
+    /// # Errors
+    /// If the directory cannot be listed, or a file cannot be deleted.
+    pub async fn delete_abandoned_uploads(&self) -> Result<()> {
+        if !self.repository.is_file_system {
+            return Ok(());
+        }
+        let deleted = directory::delete_abandoned_uploads(self.root.clone()).await;
+        deleted.map_err(|error| self.repository.explain(&error))
     }
 
     /// Deletes objects; one that is gone already is no error.

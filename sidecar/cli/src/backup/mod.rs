@@ -154,6 +154,7 @@ async fn prune(options: PruneOptions) -> anyhow::Result<()> {
     if !options.dry_run {
         let bar = indicatif::ProgressBar::new(objects.len() as u64);
         for (archive, names) in deletions {
+            archive.delete_abandoned_uploads().await?;
             archive.delete(names.into_iter().inspect(|_| bar.inc(1))).await?;
         }
         bar.finish_and_clear();

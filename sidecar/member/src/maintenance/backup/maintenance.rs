@@ -87,6 +87,8 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
         let (member, fingerprint) = own_volume(job).await?;
         archive.check_ownership(member, fingerprint).await?;
         synod_archive::compact_ledger(&archive).await?;
+        // Before a purge is reported, because these files may have erased entries.
+        archive.delete_abandoned_uploads().await?;
         if let Some(keep) = config.keep {
             let expired = synod_archive::expired_objects(&archive, keep).await?;
             deleted += expired.len();
@@ -96,6 +98,7 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
             let verification = job.with_progress(|progress| progress.verification.clone()).flatten();
             if verification.is_some_and(|last| last.error.is_empty()) {
                 for (former, objects) in synod_archive::expired_predecessors(&archive, keep).await? {
+                    former.delete_abandoned_uploads().await?;
                     former.delete(objects).await?;
                     tracing::info!(cluster = %former.cluster(), "the archive of a former log has expired");
                 }
