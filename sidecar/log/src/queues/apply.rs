@@ -162,7 +162,7 @@ impl Queues {
         if let Some(queue) = self.by_name.get_mut(&name) {
             if queue.config != config {
                 self.last_token += 1;
-                queue.reconfigure(config, context.last_index, self.last_token);
+                queue.reconfigure(config, self.last_token, context);
             }
             return Ok(false);
         }
@@ -216,7 +216,7 @@ impl Queues {
         let config = self.check_update(name, update, context)?;
         let Some((config, queue)) = config.zip(self.by_name.get_mut(name)) else { return Ok(false) };
         self.last_token += 1;
-        queue.reconfigure(config, context.last_index, self.last_token);
+        queue.reconfigure(config, self.last_token, context);
         queue.is_paused = update.is_paused;
         queue.share_percent = share_percent(queue, context);
         if let Some(seek) = update.seek {

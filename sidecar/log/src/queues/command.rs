@@ -391,10 +391,11 @@ impl Settlement {
 
 impl QueueOperation {
     pub(crate) fn level(&self) -> u32 {
-        match self.action {
-            QueueAction::Create { .. }
-            | QueueAction::Update(_)
-            | QueueAction::Jobs { .. }
+        match &self.action {
+            QueueAction::Create { config, .. } | QueueAction::Update(QueueUpdate { config, .. }) => {
+                config.level()
+            }
+            QueueAction::Jobs { .. }
             | QueueAction::Delete
             | QueueAction::DeleteEmpty { .. }
             | QueueAction::CancelClaim(_)

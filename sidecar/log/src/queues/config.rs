@@ -5,7 +5,7 @@ use super::grant_version::GrantVersion;
 use crate::entry::Entry;
 use crate::limits;
 use crate::query::Query;
-use crate::settings::nanos;
+use crate::settings::{Settings, nanos};
 use crate::state_machine::CommandError;
 use crate::types::Index;
 use alloc::boxed::Box;
@@ -145,6 +145,11 @@ impl QueueConfig {
     /// The query once its widening has been applied.
     pub fn widened_query(&self) -> Query {
         self.widening.as_ref().map_or_else(|| self.query.clone(), |added| self.query.union(&added.query))
+    }
+
+    /// The format level that the log must have before a queue gets this configuration.
+    pub(super) fn level(&self) -> u32 {
+        Settings::MIN_FORMAT_LEVEL
     }
 
     pub(super) fn validate(&self) -> Result<(), CommandError> {

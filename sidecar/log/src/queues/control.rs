@@ -9,6 +9,7 @@ use super::jobs::Jobs;
 use super::pool::RecordLimit;
 use super::queue::{Expedited, Queue, Throttle};
 use crate::limits;
+use crate::state_machine::Context;
 use crate::types::Index;
 use alloc::sync::Arc;
 
@@ -121,8 +122,9 @@ impl Queue {
         self.admit_expedited(limit);
     }
 
-    /// Replaces the configuration by a checked one. A new query applies to the entries after `last_index`.
-    pub(super) fn reconfigure(&mut self, config: QueueConfig, last_index: Index, revision: u64) {
+    /// Replaces the configuration by a checked one. A new query applies to the entries that are appended later.
+    pub(super) fn reconfigure(&mut self, config: QueueConfig, revision: u64, context: &Context) {
+        let last_index = context.last_index;
         if config.query != self.config.query {
             let versions = &mut Arc::make_mut(&mut self.filter).versions;
             versions.push(QueryVersion { after: last_index, query: config.query.clone() });

@@ -2,7 +2,6 @@
 
 use super::Queues;
 use super::filter::Cursor;
-use super::job::JobState;
 use super::pool::POOL_RECORDS;
 use super::queue::Queue;
 use crate::limits;
@@ -10,7 +9,7 @@ use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 
-const PART: &str = "queues";
+pub(super) const PART: &str = "queues";
 
 impl Queues {
     /// What the decoder checks.
@@ -92,17 +91,7 @@ impl Queue {
                 ensure!(PART, *leased <= self.config.max_per_group, "job {index} exceeds its group's limit");
             }
         }
-        for (index, job) in &self.dead_letters {
-            let is_live = self.jobs.records().contains_key(index) || job.state != JobState::Ready;
-            ensure!(PART, !is_live, "dead letter {index} is also a job");
-        }
-        for index in &self.unreported_deaths {
-            ensure!(
-                PART,
-                self.dead_letters.contains_key(index),
-                "job {index} is to be reported, but is not dead"
-            );
-        }
+        self.check_dead_letters()?;
         // A member that starts from a snapshot rebuilds the table's indexes, and must lease the same jobs as the others.
         ensure!(PART, self.rebuilt_jobs() == self.jobs, "the indexes of its jobs differ from its records");
         Ok(())

@@ -26,6 +26,7 @@ mod claim_ids;
 mod command;
 mod config;
 mod control;
+mod dead_letters;
 mod exceptions;
 mod filter;
 mod finished_jobs;
@@ -102,17 +103,14 @@ impl Queues {
         Queue::new(self.last_token + 1, None, config, after)
     }
 
-    /// The log time at which the next lease, delay or wait for a rate limit ends.
+    /// The next log time that any queue waits for, such as the end of a lease.
     pub fn next_due(&self) -> Option<Duration> {
-        let ends = |queue: &Queue| [queue.jobs.next_deadline().map(|(due, _)| due), queue.throttle.until];
-        self.by_name.values().flat_map(ends).flatten().min()
+        self.by_name.values().filter_map(Queue::next_due).min()
     }
 
     pub(crate) fn rebuild_indexes(&mut self) {
         self.used_claims.rebuild_index();
-        for queue in self.by_name.values_mut() {
-            queue.jobs = queue.rebuilt_jobs();
-        }
+        self.by_name.values_mut().for_each(Queue::rebuild_indexes);
     }
 
     /// Fails unless these queues exist.
@@ -245,7 +243,7 @@ impl Queues {
     pub(crate) fn note_reported(&mut self, revision: u64, jobs: &[Index]) {
         let Some(queue) = self.by_name.values_mut().find(|queue| queue.revision == revision) else { return };
         for job in jobs {
-            queue.unreported_deaths.remove(job);
+            queue.note_reported(*job);
         }
     }
 

@@ -93,7 +93,7 @@ impl Queue {
                 self.jobs.insert(index, job);
             }
         }
-        self.dead_letters.clear();
+        self.clear_dead_letters();
 
         // A discarded timer that was expedited is not found again, and must not count as done.
         self.forget_outcomes_through(after);

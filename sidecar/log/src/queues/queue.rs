@@ -2,7 +2,7 @@
 
 use super::command::Settlement;
 use super::config::QueueConfig;
-use super::exceptions::{Exception, Outcomes};
+use super::exceptions::Outcomes;
 use super::filter::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 use super::job::{ClaimId, Job, JobState};
 use super::jobs::Jobs;
@@ -277,17 +277,7 @@ impl Queue {
 
     /// Removes a job or a dead letter.
     pub(super) fn take(&mut self, index: Index) -> Option<Job> {
-        let Some(job) = self.dead_letters.remove(&index) else { return self.jobs.remove(index) };
-        self.unreported_deaths.remove(&index);
-        if let Some(group) = self.group_blocked_by(&job) {
-            self.jobs.unblock_from_dead_letter(group);
-        }
-        Some(job)
-    }
-
-    /// The group that waits behind this dead letter, if any.
-    pub(super) fn group_blocked_by(&self, dead_letter: &Job) -> Option<TermHash> {
-        if self.config.blocks_on_dead_letter { dead_letter.group } else { None }
+        self.take_dead_letter(index).or_else(|| self.jobs.remove(index))
     }
 
     /// Leases the next available jobs: at most `max`, and beyond the first at most [`limits::BATCH_BYTES`].
@@ -333,6 +323,17 @@ impl Queue {
     /// When the job's last attempt times out.
     fn attempt_deadline(&self, job: &Job) -> Duration {
         log_time_after(job.started, self.config.attempt_timeout())
+    }
+
+    /// The log time at which [`Queue::expire`] next changes something.
+    pub(super) fn next_due(&self) -> Option<Duration> {
+        let next_deadline = self.jobs.next_deadline().map(|(due, _)| due);
+        [next_deadline, self.throttle.until].into_iter().flatten().min()
+    }
+
+    /// Derives what a snapshot leaves out.
+    pub(super) fn rebuild_indexes(&mut self) {
+        self.jobs = self.rebuilt_jobs();
     }
 
     /// Ends the leases and delays that are due at log time `now`.
@@ -387,24 +388,6 @@ impl Queue {
                 self.jobs.insert(index, change(Job { attempts: job.attempts.saturating_sub(1), ..job }, due));
             }
         }
-    }
-
-    fn dead_letter(&mut self, index: Index, mut job: Job) {
-        inject!(DeadLetterDropped, return);
-        if !self.config.dead_letter_type.is_empty() {
-            // Applications compensate for a reported death, so a slow worker's result must not count any more.
-            job.token = None;
-            self.unreported_deaths.insert(index);
-        }
-        self.insert_dead_letter(index, job);
-    }
-
-    pub(super) fn insert_dead_letter(&mut self, index: Index, job: Job) {
-        debug_assert!(self.record(index).is_none(), "the job has been taken out of its table");
-        if let Some(group) = self.group_blocked_by(&job) {
-            self.jobs.block_on_dead_letter(group);
-        }
-        self.dead_letters.insert(index, Job { state: JobState::Ready, ..job });
     }
 
     /// The job or dead letter with this index.
@@ -518,46 +501,5 @@ impl Queue {
             }
         }
         true
-    }
-
-    /// Makes these dead letters, or all, jobs again, with all their attempts. Returns their number.
-    pub(super) fn requeue_dead_letters(&mut self, indexes: Option<Vec<Index>>) -> u32 {
-        let taken = self.take_dead_letters(indexes);
-        let count = taken.len() as u32;
-        for (index, job) in taken {
-            let turn = self.next_turn(job.group);
-            self.jobs.insert(
-                index,
-                Job { attempts: 0, turn, token: None, is_suspect: false, has_returned: false, ..job },
-            );
-        }
-        count
-    }
-
-    /// Removes these dead letters, or all. Returns their number.
-    pub(super) fn discard_dead_letters(&mut self, indexes: Option<Vec<Index>>) -> u32 {
-        let taken = self.take_dead_letters(indexes);
-        for (index, _) in &taken {
-            self.record_outcome(*index, Exception::Discarded);
-        }
-        taken.len() as u32
-    }
-
-    /// Whether the job is a dead letter that can be requeued or discarded. Its report needs its record.
-    pub(super) fn is_reported_dead(&self, index: Index) -> bool {
-        inject!(RequeueDropsReport, return self.dead_letters.contains_key(&index));
-        self.dead_letters.contains_key(&index) && !self.unreported_deaths.contains(&index)
-    }
-
-    fn take_dead_letters(&mut self, indexes: Option<Vec<Index>>) -> Vec<(Index, Job)> {
-        let mut taken = Vec::new();
-        for index in indexes.unwrap_or_else(|| self.dead_letters.keys().copied().collect()) {
-            if self.is_reported_dead(index)
-                && let Some(job) = self.take(index)
-            {
-                taken.push((index, job));
-            }
-        }
-        taken
     }
 }
