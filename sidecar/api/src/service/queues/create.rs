@@ -95,7 +95,9 @@ impl Service {
             // 0 means all that the log still has, also after a trim.
             let action = QueueAction::Create { config, after: after.filter(|after| *after > Index(0)) };
             match self.act_on_queue(context, &name, action).await {
-                Err(failure) if failure.reason() == Reason::Conflict => {}
+                // Another request has created it meanwhile.
+                Err(failure)
+                    if failure.reason() == Reason::Conflict && failure.resource() == Resource::Queue => {}
                 reply => return Ok(CreateQueueResponse { created: reply? == QueueReply::Created(true) }),
             }
         }

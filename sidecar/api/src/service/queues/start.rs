@@ -11,7 +11,7 @@ use synod_log::queues::QueueConfig;
 use synod_log::state_machine::SystemState;
 use synod_member::failure::{self, Result};
 use synod_proto::admin::v1::{QueuePreview, QueueStart};
-use synod_proto::v1::{CreateQueueRequest, Reason, UpdateQueueRequest};
+use synod_proto::v1::{CreateQueueRequest, Reason, Resource, UpdateQueueRequest};
 
 /// A queue that does not exist yet, and its source. All are of one applied state, so that their counts can be compared.
 struct Candidate {
@@ -124,9 +124,10 @@ impl Service {
                     .await
             };
         // After any other failure the new queue may exist, and both would run the jobs.
-        let is_rejected = created
-            .as_ref()
-            .is_err_and(|failure| matches!(failure.reason(), Reason::Invalid | Reason::TooMany));
+        let is_rejected = created.as_ref().is_err_and(|failure| {
+            matches!(failure.reason(), Reason::Invalid | Reason::TooMany)
+                || failure.resource() == Resource::FormatLevel
+        });
         if pauses && is_rejected {
             set_paused(false).await?;
         }
