@@ -44,5 +44,5 @@ spec:
       securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: reminders
-          image: REGISTRY/reminders:0.4.0
+          image: REGISTRY/reminders:0.5.0
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }

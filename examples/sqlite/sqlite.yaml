@@ -14,7 +14,7 @@ spec:
     spec:
       containers:
         - name: sqlite
-          image: REGISTRY/sqlite:0.4.0
+          image: REGISTRY/sqlite:0.5.0
           volumeMounts:
             - {name: replica, mountPath: /data}
           readinessProbe:
