@@ -51,7 +51,7 @@ const CLASSES: &[(&str, &str, FieldClass)] = &[
     ("history", "tiered localBytes", Reversible),
     ("leader", "preferredZones", Reversible),
     ("networkPolicy", "appEgress appIngress backupEgress issuerEgress", Reversible),
-    ("queues", "maxInFlight maxDeadLetters maxPerGroup deadLetterType", Reversible),
+    ("queues", "maxInFlight maxDeadLetters maxPerGroup deadLetterType deadLetterTtl", Reversible),
     ("queues", "lease timeout backoff maxBackoff maxAttempts maxLeased rate onDeadLetter", Reversible),
     ("reads", "leases maxClockDrift", Reversible),
     ("resources", "limits requests", Reversible),

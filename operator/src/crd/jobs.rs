@@ -107,6 +107,11 @@ pub struct Queue {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65_536))]
     pub max_dead_letters: Option<i32>,
+
+    /// A dead letter is removed at this age, 1s to 365d; by default it is kept. It needs format level 12, and `onDeadLetter: Continue`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
+    pub dead_letter_ttl: Option<String>,
 }
 
 /// Which of the entries that the log already has are jobs of a new queue.

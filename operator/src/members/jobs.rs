@@ -121,6 +121,8 @@ fn queue_request(queue: Queue) -> v1::CreateQueueRequest {
         rate: queue.rate,
         max_per_group: count(queue.max_per_group),
         dead_letter_type: queue.dead_letter_type,
+        // If it were unset, the queue would keep its value.
+        dead_letter_ttl: Some(queue.dead_letter_ttl.map(duration).unwrap_or_default()),
         on_dead_letter: on_dead_letter.into(),
         run_redacted: Some(queue.run_redacted.unwrap_or(false)),
     };

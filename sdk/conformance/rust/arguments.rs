@@ -87,6 +87,7 @@ pub(crate) struct Arguments {
     pub(crate) job_state: String,
     pub(crate) max_per_group: Option<u32>,
     pub(crate) dead_letter_type: Option<String>,
+    pub(crate) dead_letter_ttl_ms: Option<u64>,
     pub(crate) lease: Option<Vec<String>>,
     pub(crate) queues: Option<Vec<String>>,
     pub(crate) weights: Option<BTreeMap<String, u32>>,

@@ -60,6 +60,9 @@ type QueueConfig struct {
 	MaxInFlight uint32
 	// With MaxDeadLetters the queue takes no new jobs; by default 65,536.
 	MaxDeadLetters uint32
+	// DeadLetterTTL is the age at which a dead letter is removed: 1 s to 365 days. A pointer to 0, the default, keeps it. It
+	// cannot be combined with [DeadLetterBlock].
+	DeadLetterTTL *time.Duration
 	// JobTimeout is the longest run of one attempt: 1 s to 30 days; by default 1 hour.
 	JobTimeout time.Duration
 	// MaxLeased limits the jobs that all workers together have at once. A pointer to 0, the default, is no limit.
@@ -89,12 +92,15 @@ func (c QueueConfig) encode(withQuery bool) (wire *synodpb.QueueConfig, misuse *
 		MaxLeased: c.MaxLeased, Rate: c.Rate, OnDeadLetter: synodpb.OnDeadLetter(c.OnDeadLetter), RunRedacted: c.RunRedacted,
 		MaxPerGroup: c.MaxPerGroup, DeadLetterType: c.DeadLetterType,
 	}
+	if c.DeadLetterTTL != nil {
+		wire.DeadLetterTtl = durationpb.New(*c.DeadLetterTTL)
+	}
 	if withQuery {
 		wire.Query, misuse = c.Query.encode("Query")
 		wire.AllEntries = len(wire.Query.GetItems()) == 0
 	}
 	return wire, cmp.Or(misuse, validText("OrderBy", c.OrderBy), validText("DeadLetterType", wire.GetDeadLetterType()),
-		validDuration("Lease", c.Lease),
+		validDuration("Lease", c.Lease), validDuration("DeadLetterTTL", wire.GetDeadLetterTtl().AsDuration()),
 		validDuration("Backoff", c.Backoff), validDuration("MaxBackoff", c.MaxBackoff), validDuration("JobTimeout", c.JobTimeout))
 }
 
@@ -282,6 +288,8 @@ type QueueInfo struct {
 	Scheduled uint64
 	// Cancelled is the number of jobs that were cancelled since the queue was created.
 	Cancelled uint64
+	// ExpiredDeadLetters is the number of dead letters that have expired since the queue was created.
+	ExpiredDeadLetters uint64
 	// Estimated: Backlog and Scheduled are estimates.
 	Estimated bool
 	// OutcomesFrom is the index before which the outcomes of jobs are unknown.
@@ -299,6 +307,7 @@ func queueInfoOf(wire *synodpb.Queue) QueueInfo {
 		DeadLetters: wire.GetDeadLetters(), Acknowledged: wire.GetAcknowledged(), Scanned: wire.GetScanned(),
 		OldestIndex: wire.GetOldestIndex(), OldestTime: timeOf(wire.GetOldestTime()), Stalled: wire.GetStalled(),
 		Paused: wire.GetPaused(), Scheduled: wire.GetScheduled(), Cancelled: wire.GetCancelled(),
+		ExpiredDeadLetters: wire.GetExpiredDeadLetters(),
 		Config: QueueConfig{
 			Query: queryOf(config.GetQuery()), Lease: config.GetLease().AsDuration(), MaxAttempts: config.GetMaxAttempts(),
 			Backoff: config.GetBackoff().AsDuration(), MaxBackoff: config.GetMaxBackoff().AsDuration(),
@@ -306,6 +315,7 @@ func queueInfoOf(wire *synodpb.Queue) QueueInfo {
 			JobTimeout: config.GetTimeout().AsDuration(), MaxLeased: new(config.GetMaxLeased()), Rate: new(config.GetRate()),
 			OnDeadLetter: OnDeadLetter(config.GetOnDeadLetter()), RunRedacted: new(config.GetRunRedacted()),
 			MaxPerGroup: max(config.GetMaxPerGroup(), 1), DeadLetterType: new(config.GetDeadLetterType()),
+			DeadLetterTTL: new(config.GetDeadLetterTtl().AsDuration()),
 		},
 	}
 }

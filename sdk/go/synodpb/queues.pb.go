@@ -155,7 +155,7 @@ const (
 	JobOutcome_JOB_OUTCOME_UNSPECIFIED JobOutcome = 0
 	// A worker has acknowledged it.
 	JobOutcome_JOB_OUTCOME_DONE JobOutcome = 1
-	// It is a dead letter, or was one when it was cancelled.
+	// It is a dead letter, or was one when it was cancelled or expired.
 	JobOutcome_JOB_OUTCOME_DEAD JobOutcome = 2
 	// It was cancelled, by a request or by the deletion of its stream.
 	JobOutcome_JOB_OUTCOME_CANCELLED JobOutcome = 3
@@ -255,7 +255,11 @@ type QueueConfig struct {
 	DeadLetterType *string `protobuf:"bytes,15,opt,name=dead_letter_type,json=deadLetterType,proto3,oneof" json:"dead_letter_type,omitempty"`
 	// Every entry of the log is a job, including those that the queue's own workers append. `query` must then be unset or
 	// have no items.
-	AllEntries    bool `protobuf:"varint,16,opt,name=all_entries,json=allEntries,proto3" json:"all_entries,omitempty"`
+	AllEntries bool `protobuf:"varint,16,opt,name=all_entries,json=allEntries,proto3" json:"all_entries,omitempty"`
+	// A dead letter is removed at this age: 1 s to 365 days, in log time. The age of an earlier dead letter counts from when
+	// the option is set. Its job's outcome stays DEAD. 0, the default, keeps dead letters; only unset keeps the value. It
+	// cannot be combined with ON_DEAD_LETTER_BLOCK, and fails with CONFLICT/FORMAT_LEVEL in a log below format level 12.
+	DeadLetterTtl *durationpb.Duration `protobuf:"bytes,17,opt,name=dead_letter_ttl,json=deadLetterTtl,proto3" json:"dead_letter_ttl,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -400,6 +404,13 @@ func (x *QueueConfig) GetAllEntries() bool {
 		return x.AllEntries
 	}
 	return false
+}
+
+func (x *QueueConfig) GetDeadLetterTtl() *durationpb.Duration {
+	if x != nil {
+		return x.DeadLetterTtl
+	}
+	return nil
 }
 
 // Creates or updates a queue.
@@ -1340,9 +1351,11 @@ type Queue struct {
 	// Number of records of replicated state that it uses: for jobs in flight, retrying jobs, dead letters and waiting groups.
 	Records uint32 `protobuf:"varint,18,opt,name=records,proto3" json:"records,omitempty"`
 	// At this number of records it takes no new jobs. It depends on what other queues use.
-	RecordLimit   uint32 `protobuf:"varint,19,opt,name=record_limit,json=recordLimit,proto3" json:"record_limit,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	RecordLimit uint32 `protobuf:"varint,19,opt,name=record_limit,json=recordLimit,proto3" json:"record_limit,omitempty"`
+	// Number of dead letters that `dead_letter_ttl` has removed since the queue was created.
+	ExpiredDeadLetters uint64 `protobuf:"varint,20,opt,name=expired_dead_letters,json=expiredDeadLetters,proto3" json:"expired_dead_letters,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
@@ -1497,6 +1510,13 @@ func (x *Queue) GetRecords() uint32 {
 func (x *Queue) GetRecordLimit() uint32 {
 	if x != nil {
 		return x.RecordLimit
+	}
+	return 0
+}
+
+func (x *Queue) GetExpiredDeadLetters() uint64 {
+	if x != nil {
+		return x.ExpiredDeadLetters
 	}
 	return 0
 }
@@ -2414,7 +2434,7 @@ var File_synod_v1_queues_proto protoreflect.FileDescriptor
 
 const file_synod_v1_queues_proto_rawDesc = "" +
 	"\n" +
-	"\x15synod/v1/queues.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\xec\x05\n" +
+	"\x15synod/v1/queues.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x12synod/v1/log.proto\"\xaf\x06\n" +
 	"\vQueueConfig\x12%\n" +
 	"\x05query\x18\x01 \x01(\v2\x0f.synod.v1.QueryR\x05query\x12/\n" +
 	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x12!\n" +
@@ -2435,7 +2455,8 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\rmax_per_group\x18\x0e \x01(\rR\vmaxPerGroup\x12-\n" +
 	"\x10dead_letter_type\x18\x0f \x01(\tH\x03R\x0edeadLetterType\x88\x01\x01\x12\x1f\n" +
 	"\vall_entries\x18\x10 \x01(\bR\n" +
-	"allEntriesB\r\n" +
+	"allEntries\x12A\n" +
+	"\x0fdead_letter_ttl\x18\x11 \x01(\v2\x19.google.protobuf.DurationR\rdeadLetterTtlB\r\n" +
 	"\v_max_leasedB\a\n" +
 	"\x05_rateB\x0f\n" +
 	"\r_run_redactedB\x13\n" +
@@ -2507,7 +2528,7 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x11ListQueuesRequest\x127\n" +
 	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"=\n" +
 	"\x12ListQueuesResponse\x12'\n" +
-	"\x06queues\x18\x01 \x03(\v2\x0f.synod.v1.QueueR\x06queues\"\xcd\x04\n" +
+	"\x06queues\x18\x01 \x03(\v2\x0f.synod.v1.QueueR\x06queues\"\xff\x04\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x06config\x18\x02 \x01(\v2\x15.synod.v1.QueueConfigR\x06config\x12\x18\n" +
@@ -2528,7 +2549,8 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\testimated\x18\x10 \x01(\bR\testimated\x12#\n" +
 	"\routcomes_from\x18\x11 \x01(\x04R\foutcomesFrom\x12\x18\n" +
 	"\arecords\x18\x12 \x01(\rR\arecords\x12!\n" +
-	"\frecord_limit\x18\x13 \x01(\rR\vrecordLimitJ\x04\b\x05\x10\x06\"C\n" +
+	"\frecord_limit\x18\x13 \x01(\rR\vrecordLimit\x120\n" +
+	"\x14expired_dead_letters\x18\x14 \x01(\x04R\x12expiredDeadLettersJ\x04\b\x05\x10\x06\"C\n" +
 	"\x12DeleteQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bif_empty\x18\x02 \x01(\bR\aifEmpty\"\x15\n" +
@@ -2668,65 +2690,66 @@ var file_synod_v1_queues_proto_depIdxs = []int32{
 	35, // 3: synod.v1.QueueConfig.max_backoff:type_name -> google.protobuf.Duration
 	35, // 4: synod.v1.QueueConfig.timeout:type_name -> google.protobuf.Duration
 	0,  // 5: synod.v1.QueueConfig.on_dead_letter:type_name -> synod.v1.OnDeadLetter
-	3,  // 6: synod.v1.CreateQueueRequest.config:type_name -> synod.v1.QueueConfig
-	3,  // 7: synod.v1.UpdateQueueRequest.config:type_name -> synod.v1.QueueConfig
-	35, // 8: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
-	10, // 9: synod.v1.ClaimResponse.jobs:type_name -> synod.v1.Job
-	35, // 10: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
-	35, // 11: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
-	35, // 12: synod.v1.ClaimResponse.timeout:type_name -> google.protobuf.Duration
-	36, // 13: synod.v1.Job.entry:type_name -> synod.v1.Entry
-	29, // 14: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
-	30, // 15: synod.v1.SettleRequest.fail:type_name -> synod.v1.SettleRequest.Fail
-	32, // 16: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
-	33, // 17: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.DeadLetter
-	31, // 18: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
-	37, // 19: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
-	17, // 20: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
-	37, // 21: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
-	17, // 22: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
-	3,  // 23: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
-	38, // 24: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
-	36, // 25: synod.v1.JobInfo.entry:type_name -> synod.v1.Entry
-	1,  // 26: synod.v1.JobInfo.state:type_name -> synod.v1.JobState
-	38, // 27: synod.v1.JobInfo.start_time:type_name -> google.protobuf.Timestamp
-	38, // 28: synod.v1.JobInfo.next_time:type_name -> google.protobuf.Timestamp
-	1,  // 29: synod.v1.ListJobsRequest.state:type_name -> synod.v1.JobState
-	37, // 30: synod.v1.ListJobsRequest.consistency:type_name -> synod.v1.Consistency
-	20, // 31: synod.v1.ListJobsResponse.jobs:type_name -> synod.v1.JobInfo
-	37, // 32: synod.v1.GetJobRequest.consistency:type_name -> synod.v1.Consistency
-	20, // 33: synod.v1.GetJobResponse.job:type_name -> synod.v1.JobInfo
-	2,  // 34: synod.v1.GetJobResponse.outcome:type_name -> synod.v1.JobOutcome
-	35, // 35: synod.v1.SettleRequest.Fail.delay:type_name -> google.protobuf.Duration
-	35, // 36: synod.v1.SettleRequest.Release.delay:type_name -> google.protobuf.Duration
-	35, // 37: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
-	4,  // 38: synod.v1.Queues.CreateQueue:input_type -> synod.v1.CreateQueueRequest
-	6,  // 39: synod.v1.Queues.UpdateQueue:input_type -> synod.v1.UpdateQueueRequest
-	8,  // 40: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
-	11, // 41: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
-	13, // 42: synod.v1.Queues.GetQueue:input_type -> synod.v1.GetQueueRequest
-	15, // 43: synod.v1.Queues.ListQueues:input_type -> synod.v1.ListQueuesRequest
-	18, // 44: synod.v1.Queues.DeleteQueue:input_type -> synod.v1.DeleteQueueRequest
-	21, // 45: synod.v1.Queues.ListJobs:input_type -> synod.v1.ListJobsRequest
-	23, // 46: synod.v1.Queues.GetJob:input_type -> synod.v1.GetJobRequest
-	25, // 47: synod.v1.Queues.CancelJobs:input_type -> synod.v1.CancelJobsRequest
-	27, // 48: synod.v1.Queues.RetryJobs:input_type -> synod.v1.RetryJobsRequest
-	5,  // 49: synod.v1.Queues.CreateQueue:output_type -> synod.v1.CreateQueueResponse
-	7,  // 50: synod.v1.Queues.UpdateQueue:output_type -> synod.v1.UpdateQueueResponse
-	9,  // 51: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
-	12, // 52: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
-	14, // 53: synod.v1.Queues.GetQueue:output_type -> synod.v1.GetQueueResponse
-	16, // 54: synod.v1.Queues.ListQueues:output_type -> synod.v1.ListQueuesResponse
-	19, // 55: synod.v1.Queues.DeleteQueue:output_type -> synod.v1.DeleteQueueResponse
-	22, // 56: synod.v1.Queues.ListJobs:output_type -> synod.v1.ListJobsResponse
-	24, // 57: synod.v1.Queues.GetJob:output_type -> synod.v1.GetJobResponse
-	26, // 58: synod.v1.Queues.CancelJobs:output_type -> synod.v1.CancelJobsResponse
-	28, // 59: synod.v1.Queues.RetryJobs:output_type -> synod.v1.RetryJobsResponse
-	49, // [49:60] is the sub-list for method output_type
-	38, // [38:49] is the sub-list for method input_type
-	38, // [38:38] is the sub-list for extension type_name
-	38, // [38:38] is the sub-list for extension extendee
-	0,  // [0:38] is the sub-list for field type_name
+	35, // 6: synod.v1.QueueConfig.dead_letter_ttl:type_name -> google.protobuf.Duration
+	3,  // 7: synod.v1.CreateQueueRequest.config:type_name -> synod.v1.QueueConfig
+	3,  // 8: synod.v1.UpdateQueueRequest.config:type_name -> synod.v1.QueueConfig
+	35, // 9: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
+	10, // 10: synod.v1.ClaimResponse.jobs:type_name -> synod.v1.Job
+	35, // 11: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
+	35, // 12: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
+	35, // 13: synod.v1.ClaimResponse.timeout:type_name -> google.protobuf.Duration
+	36, // 14: synod.v1.Job.entry:type_name -> synod.v1.Entry
+	29, // 15: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
+	30, // 16: synod.v1.SettleRequest.fail:type_name -> synod.v1.SettleRequest.Fail
+	32, // 17: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
+	33, // 18: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.DeadLetter
+	31, // 19: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
+	37, // 20: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
+	17, // 21: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
+	37, // 22: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
+	17, // 23: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
+	3,  // 24: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
+	38, // 25: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
+	36, // 26: synod.v1.JobInfo.entry:type_name -> synod.v1.Entry
+	1,  // 27: synod.v1.JobInfo.state:type_name -> synod.v1.JobState
+	38, // 28: synod.v1.JobInfo.start_time:type_name -> google.protobuf.Timestamp
+	38, // 29: synod.v1.JobInfo.next_time:type_name -> google.protobuf.Timestamp
+	1,  // 30: synod.v1.ListJobsRequest.state:type_name -> synod.v1.JobState
+	37, // 31: synod.v1.ListJobsRequest.consistency:type_name -> synod.v1.Consistency
+	20, // 32: synod.v1.ListJobsResponse.jobs:type_name -> synod.v1.JobInfo
+	37, // 33: synod.v1.GetJobRequest.consistency:type_name -> synod.v1.Consistency
+	20, // 34: synod.v1.GetJobResponse.job:type_name -> synod.v1.JobInfo
+	2,  // 35: synod.v1.GetJobResponse.outcome:type_name -> synod.v1.JobOutcome
+	35, // 36: synod.v1.SettleRequest.Fail.delay:type_name -> google.protobuf.Duration
+	35, // 37: synod.v1.SettleRequest.Release.delay:type_name -> google.protobuf.Duration
+	35, // 38: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
+	4,  // 39: synod.v1.Queues.CreateQueue:input_type -> synod.v1.CreateQueueRequest
+	6,  // 40: synod.v1.Queues.UpdateQueue:input_type -> synod.v1.UpdateQueueRequest
+	8,  // 41: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
+	11, // 42: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
+	13, // 43: synod.v1.Queues.GetQueue:input_type -> synod.v1.GetQueueRequest
+	15, // 44: synod.v1.Queues.ListQueues:input_type -> synod.v1.ListQueuesRequest
+	18, // 45: synod.v1.Queues.DeleteQueue:input_type -> synod.v1.DeleteQueueRequest
+	21, // 46: synod.v1.Queues.ListJobs:input_type -> synod.v1.ListJobsRequest
+	23, // 47: synod.v1.Queues.GetJob:input_type -> synod.v1.GetJobRequest
+	25, // 48: synod.v1.Queues.CancelJobs:input_type -> synod.v1.CancelJobsRequest
+	27, // 49: synod.v1.Queues.RetryJobs:input_type -> synod.v1.RetryJobsRequest
+	5,  // 50: synod.v1.Queues.CreateQueue:output_type -> synod.v1.CreateQueueResponse
+	7,  // 51: synod.v1.Queues.UpdateQueue:output_type -> synod.v1.UpdateQueueResponse
+	9,  // 52: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
+	12, // 53: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
+	14, // 54: synod.v1.Queues.GetQueue:output_type -> synod.v1.GetQueueResponse
+	16, // 55: synod.v1.Queues.ListQueues:output_type -> synod.v1.ListQueuesResponse
+	19, // 56: synod.v1.Queues.DeleteQueue:output_type -> synod.v1.DeleteQueueResponse
+	22, // 57: synod.v1.Queues.ListJobs:output_type -> synod.v1.ListJobsResponse
+	24, // 58: synod.v1.Queues.GetJob:output_type -> synod.v1.GetJobResponse
+	26, // 59: synod.v1.Queues.CancelJobs:output_type -> synod.v1.CancelJobsResponse
+	28, // 60: synod.v1.Queues.RetryJobs:output_type -> synod.v1.RetryJobsResponse
+	50, // [50:61] is the sub-list for method output_type
+	39, // [39:50] is the sub-list for method input_type
+	39, // [39:39] is the sub-list for extension type_name
+	39, // [39:39] is the sub-list for extension extendee
+	0,  // [0:39] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_queues_proto_init() }

@@ -309,6 +309,8 @@ bugs! {
     DeathRevivesStream = "death-revives-stream",
     DeathOfReportIsReported = "death-of-report-is-reported",
     RequeueDropsReport = "requeue-drops-report",
+    ExpiryDropsReport = "expiry-drops-report",
+    EarlierDeadLetterExpiresEarly = "earlier-dead-letter-expires-early",
     SeekRevivesCancelledJobs = "seek-revives-cancelled-jobs",
     SeekKeepsScans = "seek-keeps-scans",
     RewindRepeatsTimers = "rewind-repeats-timers",

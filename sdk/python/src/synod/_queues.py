@@ -67,6 +67,8 @@ class QueueOptions(TypedDict, total=False):
     max_in_flight: int | None
     #: With this many dead letters the queue takes no new jobs; by default 65,536.
     max_dead_letters: int | None
+    #: The age at which a dead letter is removed; 1 s to 365 days. 0, the default, keeps it. Not with "block".
+    dead_letter_ttl: float | timedelta | None
     #: How many jobs all workers together have at once, and get per second. 0, the default, is no limit.
     max_leased: int | None
     rate: float | None
@@ -91,6 +93,7 @@ class QueueConfig:
     run_redacted: bool
     max_per_group: int
     dead_letter_type: str
+    dead_letter_ttl: float
 
 
 @dataclass(frozen=True)
@@ -129,6 +132,8 @@ class QueueInfo:
     #: The records of replicated state that it uses, and the number at which it takes no new jobs.
     records: int
     record_limit: int
+    #: The number of dead letters that have expired since the queue was created.
+    expired_dead_letters: int
 
 
 class Queue(QueueSet):
@@ -341,6 +346,7 @@ def _config(query: log_pb2.Query | None, options: QueueOptions) -> queues_pb2.Qu
         on_dead_letter=_validate.choice("on_dead_letter", options.get("on_dead_letter"), _ON_DEAD_LETTER),
         max_in_flight=_count("max_in_flight", options.get("max_in_flight")),
         max_dead_letters=_count("max_dead_letters", options.get("max_dead_letters")),
+        dead_letter_ttl=_validate.duration("dead_letter_ttl", options.get("dead_letter_ttl"), allow_zero=True),
         max_leased=_count("max_leased", options.get("max_leased"), minimum=0),
         rate=rate,
         max_per_group=_count("max_per_group", options.get("max_per_group")),
@@ -375,6 +381,7 @@ def _info(wire: queues_pb2.Queue) -> QueueInfo:
         rate=wire.config.rate,
         max_per_group=wire.config.max_per_group or 1,
         dead_letter_type=wire.config.dead_letter_type,
+        dead_letter_ttl=wire.config.dead_letter_ttl.ToTimedelta().total_seconds(),
         run_redacted=wire.config.run_redacted,
         on_dead_letter=_ON_DEAD_LETTER[wire.config.on_dead_letter],
     )
@@ -397,4 +404,5 @@ def _info(wire: queues_pb2.Queue) -> QueueInfo:
         paused=wire.paused,
         scheduled=wire.scheduled,
         cancelled=wire.cancelled,
+        expired_dead_letters=wire.expired_dead_letters,
     )

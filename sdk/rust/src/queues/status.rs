@@ -27,6 +27,8 @@ pub struct QueueOptions {
     pub max_in_flight: Option<u32>,
     /// With this many dead letters the queue takes no new jobs; default 65,536.
     pub max_dead_letters: Option<u32>,
+    /// A dead letter is removed at this age: 1 s to 365 days. Zero, the default, keeps it. Not with [`OnDeadLetter::Block`].
+    pub dead_letter_ttl: Option<Duration>,
     /// Only entries after this index are jobs; by default all that the log has. If the queue exists, a creation applies
     /// it to what its query adds. An update seeks, so finished jobs after the index run again; the queue must be paused,
     /// and have no leased job.
@@ -87,6 +89,7 @@ impl QueueOptions {
             run_redacted: self.run_redacted,
             max_per_group: positive("max_per_group", self.max_per_group)?,
             dead_letter_type: self.dead_letter_type,
+            dead_letter_ttl: self.dead_letter_ttl.map(duration),
         })
     }
 }
@@ -125,6 +128,8 @@ pub struct QueueStatus {
     pub max_in_flight: u32,
     /// With this many dead letters it takes no new jobs.
     pub max_dead_letters: u32,
+    /// The age at which a dead letter is removed.
+    pub dead_letter_ttl: Option<Duration>,
     /// The longest run of one attempt.
     pub timeout: Duration,
     /// How many jobs all workers together may have at once; 0 is no limit.
@@ -157,6 +162,8 @@ pub struct QueueStatus {
     pub record_limit: u32,
     /// Number of dead letters.
     pub dead_letters: u32,
+    /// Number of dead letters that have expired since it was created.
+    pub expired_dead_letters: u64,
     /// Number of jobs that were acknowledged since it was created.
     pub acknowledged: u64,
     /// Every matching entry up to this index is tracked or finished.
@@ -203,7 +210,9 @@ impl From<v1::Queue> for QueueStatus {
             record_limit: queue.record_limit,
             max_per_group: config.max_per_group.max(1),
             dead_letter_type: config.dead_letter_type.filter(|name| !name.is_empty()),
+            dead_letter_ttl: Some(span(config.dead_letter_ttl)).filter(|ttl| !ttl.is_zero()),
             dead_letters: queue.dead_letters,
+            expired_dead_letters: queue.expired_dead_letters,
             acknowledged: queue.acknowledged,
             scanned: queue.scanned,
             oldest_index: Some(queue.oldest_index).filter(|index| *index > 0),

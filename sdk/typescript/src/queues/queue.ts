@@ -41,6 +41,8 @@ export interface QueueConfig {
   maxInFlight: number;
   /** With this many dead letters the queue takes no new jobs; by default 65,536. */
   maxDeadLetters: number;
+  /** The age at which a dead letter is removed: 1 s to 365 days. 0, the default, keeps it. Not with `onDeadLetter: "block"`. */
+  deadLetterTtl: number;
   /** The longest run of one attempt: 1 s to 30 days; by default 1 hour. */
   jobTimeout: number;
   /** How many jobs all workers together have at once. 0, the default, is no limit. */
@@ -79,6 +81,8 @@ export interface QueueInfo {
   /** The number of jobs that wait for a retry, or are snoozed. */
   retrying: number;
   deadLetters: number;
+  /** The number of dead letters that have expired since the queue was created. */
+  expiredDeadLetters: number;
   /** The number of jobs that were acknowledged since the queue was created. */
   acknowledged: number;
   /** Every matching entry up to this index is tracked or finished. */
@@ -128,6 +132,7 @@ const receipt: validate.Validator<string> = (value, name) =>
 
 const longDuration: validate.Validator<wire.Duration> = (value, name) =>
   fromMilliseconds(validate.longDuration(value, name) || validate.positiveDuration(value, name));
+const ttl: validate.Validator<wire.Duration> = (value, name) => fromMilliseconds(validate.longDuration(value, name));
 
 const CONFIG_OPTIONS = {
   ...REQUEST_OPTIONS,
@@ -140,6 +145,7 @@ const CONFIG_OPTIONS = {
   deadLetterType: validate.string,
   maxInFlight: count,
   maxDeadLetters: count,
+  deadLetterTtl: ttl,
   jobTimeout: longDuration,
   maxLeased: validate.countUpTo(2 ** 32 - 1, 0),
   rate: validate.number,
@@ -395,6 +401,7 @@ function decodeQueue(queue: wire.Queue): QueueInfo {
       deadLetterType: config.deadLetterType ?? "",
       maxInFlight: config.maxInFlight ?? 0,
       maxDeadLetters: config.maxDeadLetters ?? 0,
+      deadLetterTtl: toMilliseconds(config.deadLetterTtl ?? {}),
       jobTimeout: toMilliseconds(config.timeout ?? {}),
       maxLeased: config.maxLeased ?? 0,
       rate: config.rate ?? 0,
@@ -409,6 +416,7 @@ function decodeQueue(queue: wire.Queue): QueueInfo {
     records: queue.records ?? 0,
     recordLimit: queue.recordLimit ?? 0,
     deadLetters: queue.deadLetters ?? 0,
+    expiredDeadLetters: toNumber(queue.expiredDeadLetters),
     acknowledged: toNumber(queue.acknowledged),
     scanned: toNumber(queue.scanned),
     oldestIndex: toNumber(queue.oldestIndex),

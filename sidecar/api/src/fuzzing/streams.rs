@@ -93,6 +93,7 @@ impl RequestGenerator {
             4 => config.max_attempts = self.number_u32(),
             5 => config.max_in_flight = self.number_u32(),
             6 => config.max_dead_letters = self.number_u32(),
+            7 => config.dead_letter_ttl = self.optional_number().map(Duration::from_secs),
             8 => config.timeout = self.optional_number().map(Duration::from_secs),
             9 => config.max_leased = self.number_u32(),
             10 => config.millirate = self.number_u32(),

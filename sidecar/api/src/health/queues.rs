@@ -38,21 +38,17 @@ pub(super) fn register_queues(registry: &mut Registry, queues: &[Queue]) {
         let appended = queue.oldest_time.as_ref().and_then(synod_proto::micros);
         appended.map_or(0, |micros| clock::wall_time().0.saturating_sub(micros) / 1_000_000)
     });
-    let acknowledged = Family::<Labels, Counter>::default();
-    for queue in queues {
-        acknowledged.get_or_create(&labels(queue)).inc_by(queue.acknowledged);
-    }
-    let help = "Jobs acknowledged since the queue was created; at the leader only";
-    registry.register("queue_acknowledged_jobs", help, acknowledged);
-    let cancelled = Family::<Labels, Counter>::default();
-    for queue in queues {
-        cancelled.get_or_create(&labels(queue)).inc_by(queue.cancelled);
-    }
-    registry.register(
-        "queue_cancelled_jobs",
-        "Jobs cancelled since the queue was created; at the leader only",
-        cancelled,
-    );
+    let mut counter = |name: &str, help: &str, read: fn(&Queue) -> u64| {
+        let family = Family::<Labels, Counter>::default();
+        for queue in queues {
+            family.get_or_create(&labels(queue)).inc_by(read(queue));
+        }
+        let help = format!("{help} since the queue was created; at the leader only");
+        registry.register(format!("queue_{name}"), help, family);
+    };
+    counter("acknowledged_jobs", "Jobs acknowledged", |queue| queue.acknowledged);
+    counter("cancelled_jobs", "Jobs cancelled", |queue| queue.cancelled);
+    counter("expired_dead_letters", "Dead letters expired", |queue| queue.expired_dead_letters);
 }
 
 #[cfg(test)]

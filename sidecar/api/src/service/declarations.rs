@@ -185,7 +185,11 @@ impl Service {
         let Some(mut declared) = request.config.clone() else {
             return Ok(if live.is_some() { Comparison::Current } else { Comparison::Absent });
         };
-        let defaults = QueueConfig::new(convert::query(declared.query.take())?);
+        // A declaration resets the options that it omits. But an operator of 0.4.0 omits this one because it does not know it, and
+        // a newer one always sends it.
+        let dead_letter_ttl = live.as_ref().and_then(|live| live.dead_letter_ttl);
+        let defaults =
+            QueueConfig { dead_letter_ttl, ..QueueConfig::new(convert::query(declared.query.take())?) };
         let wanted = config::to_proto(config::from_proto(declared, defaults)?);
         let live = live.map(config::to_proto);
         if live.as_ref().is_some_and(|live| live.order_by != wanted.order_by) {

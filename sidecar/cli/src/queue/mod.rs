@@ -114,6 +114,9 @@ pub(super) struct Settings {
     /// With this many dead letters the queue takes no new jobs. Default: 65536.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_dead_letters: Option<u32>,
+    /// Remove a dead letter at this age, 1s to 365d. Default: 0, which keeps it.
+    #[arg(long, value_name = "DURATION", value_parser = units::parse_wait)]
+    dead_letter_ttl: Option<Duration>,
     /// The longest run of one attempt, 1s to 30d. Default: 1h.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_timeout)]
     job_timeout: Option<Duration>,
@@ -147,6 +150,7 @@ impl Settings {
             order_by: self.order_by.clone(),
             max_in_flight: self.max_in_flight,
             max_dead_letters: self.max_dead_letters,
+            dead_letter_ttl: self.dead_letter_ttl,
             after: None,
             max_per_group: self.max_per_group,
             dead_letter_type: self.dead_letter_type.clone(),

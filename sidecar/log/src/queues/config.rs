@@ -10,11 +10,13 @@ use crate::state_machine::CommandError;
 use crate::types::Index;
 use alloc::boxed::Box;
 use alloc::string::String;
+use core::ops::RangeInclusive;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
+const DEAD_LETTER_TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(365 * 86_400);
 pub(super) const LEASE_RULE: &str = "`lease` must be between 1 s and 24 h";
 
 pub(super) fn require(holds: bool, rule: &'static str) -> Result<(), CommandError> {
@@ -84,6 +86,9 @@ pub struct QueueConfig {
     /// "Widening a queue").
     #[n(17)]
     pub widening: Option<Box<QueryVersion>>,
+    /// The age at which a dead letter is removed; `None` keeps it.
+    #[n(18)]
+    pub dead_letter_ttl: Option<Duration>,
 }
 
 impl QueueConfig {
@@ -108,6 +113,7 @@ impl QueueConfig {
             needs_grant: false,
             grant_version: None,
             widening: None,
+            dead_letter_ttl: None,
         }
     }
 
@@ -149,7 +155,11 @@ impl QueueConfig {
 
     /// The format level that the log must have before a queue gets this configuration.
     pub(super) fn level(&self) -> u32 {
-        Settings::MIN_FORMAT_LEVEL
+        if self.dead_letter_ttl.is_some() {
+            Settings::DEAD_LETTER_TTL_LEVEL
+        } else {
+            Settings::MIN_FORMAT_LEVEL
+        }
     }
 
     pub(super) fn validate(&self) -> Result<(), CommandError> {
@@ -195,6 +205,15 @@ impl QueueConfig {
             ),
             (self.max_leased as usize <= limits::QUEUE_RECORDS, "`max_leased` must be at most 65,536"),
             (self.millirate <= 1_000_000_000, "`rate` must be at most 1,000,000"),
+            (
+                self.dead_letter_ttl.is_none_or(|ttl| DEAD_LETTER_TTL.contains(&ttl)),
+                "`dead_letter_ttl` must be between 1 s and 365 days, or 0 to keep dead letters",
+            ),
+            (
+                self.dead_letter_ttl.is_none() || !self.blocks_on_dead_letter,
+                "`dead_letter_ttl` cannot be combined with `on_dead_letter` BLOCK, because an expiry would let a group pass \
+                 its failed job: set `dead_letter_ttl` to 0, or `on_dead_letter` to CONTINUE",
+            ),
         ];
         rules.into_iter().try_for_each(|(holds, rule)| require(holds, rule))
     }

@@ -148,6 +148,7 @@ impl Queue {
         let changes_groups = config.blocks_on_dead_letter != self.config.blocks_on_dead_letter
             || config.max_per_group != self.config.max_per_group;
         (self.config, self.revision) = (config, revision);
+        self.reconfigure_expiry(context.now);
         if changes_groups {
             self.jobs = self.rebuilt_jobs();
         }

@@ -4,14 +4,17 @@ use super::exceptions::Exception;
 use super::invariants::PART;
 use super::job::{Job, JobState};
 use super::queue::Queue;
+use crate::arithmetic::log_time_after;
 use crate::query::TermHash;
 use crate::types::Index;
 use crate::violation::{Violation, ensure};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 impl Queue {
     /// Makes a dead letter of a job that has been taken out of its table.
-    pub(super) fn dead_letter(&mut self, index: Index, mut job: Job) {
+    pub(super) fn dead_letter(&mut self, index: Index, mut job: Job, now: Duration) {
         inject!(DeadLetterDropped, return);
         debug_assert!(self.record(index).is_none(), "the job has been taken out of its table");
         if !self.config.dead_letter_type.is_empty() {
@@ -23,6 +26,10 @@ impl Queue {
             self.jobs.block_on_dead_letter(group);
         }
         self.dead_letters.insert(index, Job { state: JobState::Ready, ..job });
+        if self.config.dead_letter_ttl.is_some() {
+            self.expiry.since.insert(index, now);
+            self.offer_for_expiry(index);
+        }
     }
 
     /// The group that waits behind this dead letter, if any.
@@ -33,12 +40,16 @@ impl Queue {
     /// Notes that the log has the entry that reports this dead letter.
     pub(super) fn note_reported(&mut self, index: Index) {
         self.unreported_deaths.remove(&index);
+        self.offer_for_expiry(index);
     }
 
     /// Removes a dead letter, whether or not it is reported.
     pub(super) fn take_dead_letter(&mut self, index: Index) -> Option<Job> {
         let job = self.dead_letters.remove(&index)?;
         self.unreported_deaths.remove(&index);
+        if let Some(since) = self.expiry.since.remove(&index) {
+            self.expiry.candidates.remove(&(since, index));
+        }
         if let Some(group) = self.group_blocked_by(&job) {
             self.jobs.unblock_from_dead_letter(group);
         }
@@ -48,6 +59,8 @@ impl Queue {
     /// Forgets all dead letters. The caller has replaced the table of jobs, so no group waits for them.
     pub(super) fn clear_dead_letters(&mut self) {
         self.dead_letters.clear();
+        self.expiry.since.clear();
+        self.expiry.candidates.clear();
     }
 
     /// Makes these dead letters, or all, jobs again, with all their attempts. Returns their number.
@@ -91,6 +104,63 @@ impl Queue {
         taken
     }
 
+    /// Number of dead letters that have expired since the queue's creation.
+    pub fn expired_dead_letters(&self) -> u64 {
+        self.expiry.count
+    }
+
+    /// The log time at which the next dead letter expires (docs: design/queues.md, "Expiry of dead letters").
+    pub(super) fn next_expiry(&self) -> Option<Duration> {
+        let (since, _) = self.expiry.candidates.first()?;
+        Some(log_time_after(*since, self.config.dead_letter_ttl?))
+    }
+
+    /// Discards the dead letters that have reached the `dead_letter_ttl` at log time `now`.
+    pub(super) fn expire_dead_letters(&mut self, now: Duration) {
+        while self.next_expiry().is_some_and(|due| due <= now)
+            && let Some((_, index)) = self.expiry.candidates.pop_first()
+        {
+            self.take_dead_letter(index);
+            self.record_outcome(index, Exception::Discarded);
+            self.expiry.count = self.expiry.count.saturating_add(1);
+        }
+    }
+
+    /// Adapts the ages of the dead letters to a new configuration.
+    pub(super) fn reconfigure_expiry(&mut self, now: Duration) {
+        if self.config.dead_letter_ttl.is_none() {
+            self.expiry.since.clear();
+        } else {
+            // A queue without the option records no times, so its dead letters get the whole TTL from now on.
+            let since = now;
+            inject!(EarlierDeadLetterExpiresEarly, since = Duration::ZERO);
+            for index in self.dead_letters.keys() {
+                self.expiry.since.entry(*index).or_insert(since);
+            }
+        }
+        self.expiry.candidates = self.expiry_candidates();
+    }
+
+    /// Whether this dead letter expires at its age. One that lacks its report waits for it, because the report needs its record.
+    fn may_expire(&self, index: Index) -> bool {
+        inject!(ExpiryDropsReport, return true);
+        !self.unreported_deaths.contains(&index)
+    }
+
+    fn offer_for_expiry(&mut self, index: Index) {
+        if self.may_expire(index)
+            && let Some(&since) = self.expiry.since.get(&index)
+        {
+            self.expiry.candidates.insert((since, index));
+        }
+    }
+
+    /// Derives the index of the dead letters that may expire.
+    pub(super) fn expiry_candidates(&self) -> BTreeSet<(Duration, Index)> {
+        let candidates = self.expiry.since.iter().filter(|(index, _)| self.may_expire(**index));
+        candidates.map(|(index, since)| (*since, *index)).collect()
+    }
+
     pub(super) fn check_dead_letters(&self) -> Result<(), Violation> {
         for (index, job) in &self.dead_letters {
             let is_live = self.jobs.records().contains_key(index) || job.state != JobState::Ready;
@@ -103,6 +173,13 @@ impl Queue {
                 "job {index} is to be reported, but is not dead"
             );
         }
+        let has_right_ages = match self.config.dead_letter_ttl {
+            Some(_) => self.expiry.since.keys().eq(self.dead_letters.keys()),
+            None => self.expiry.since.is_empty(),
+        };
+        ensure!(PART, has_right_ages, "the dead letters that have an age are not those with a TTL");
+        let is_indexed = self.expiry.candidates == self.expiry_candidates();
+        ensure!(PART, is_indexed, "the index of its expiries differs from its dead letters");
         Ok(())
     }
 }

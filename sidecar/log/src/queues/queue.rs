@@ -7,6 +7,7 @@ use super::filter::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 use super::job::{ClaimId, Job, JobState};
 use super::jobs::Jobs;
 use crate::arithmetic::log_time_after;
+use crate::encoding::is_default;
 use crate::history::Range;
 use crate::limits;
 use crate::owner::Owner;
@@ -57,6 +58,20 @@ impl Throttle {
         let next_lease = self.arrival.saturating_sub(tolerance);
         self.until = (next_lease > now).then_some(next_lease);
     }
+}
+
+/// The state of a `dead_letter_ttl`. It is empty in a queue that never had one, whose bytes are thus those of 0.4.0.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Expiry {
+    /// Number of dead letters that have expired.
+    #[n(0)]
+    pub(super) count: u64,
+    /// While the option is set: for each dead letter, the log time from which its age counts.
+    #[n(1)]
+    pub(super) since: BTreeMap<Index, Duration>,
+    /// Those of `since` that may expire, oldest first.
+    #[cbor(skip)]
+    pub(super) candidates: BTreeSet<(Duration, Index)>,
 }
 
 /// A queue. Invariant: every matching entry up to `scanned` is a job, in a backlog, a dead letter, or finished.
@@ -132,6 +147,8 @@ pub struct Queue {
     /// The first index of the last append that has required this queue; 0 if there is none.
     #[n(23)]
     pub(super) last_required: Index,
+    #[cbor(n(24), skip_if = "is_default")]
+    pub(super) expiry: Expiry,
 }
 
 impl Queue {
@@ -168,6 +185,7 @@ impl Queue {
             last_refilled: TermHash(u64::MAX),
             last_acknowledged: Index(0),
             last_required: Index(0),
+            expiry: Expiry::default(),
         }
     }
 
@@ -328,17 +346,19 @@ impl Queue {
     /// The log time at which [`Queue::expire`] next changes something.
     pub(super) fn next_due(&self) -> Option<Duration> {
         let next_deadline = self.jobs.next_deadline().map(|(due, _)| due);
-        [next_deadline, self.throttle.until].into_iter().flatten().min()
+        [next_deadline, self.throttle.until, self.next_expiry()].into_iter().flatten().min()
     }
 
     /// Derives what a snapshot leaves out.
     pub(super) fn rebuild_indexes(&mut self) {
         self.jobs = self.rebuilt_jobs();
+        self.expiry.candidates = self.expiry_candidates();
     }
 
-    /// Ends the leases and delays that are due at log time `now`.
+    /// Ends the leases and delays, and removes the dead letters, that are due at log time `now`.
     pub(super) fn expire(&mut self, now: Duration) {
         self.throttle.until.take_if(|until| *until <= now);
+        self.expire_dead_letters(now);
         while let Some((deadline, index)) = self.jobs.next_deadline()
             && deadline <= now
             && let Some(job) = self.jobs.remove(index)
@@ -348,7 +368,7 @@ impl Queue {
                 continue;
             }
             if job.is_leased() {
-                self.expire_lease(index, job, deadline);
+                self.expire_lease(index, job, deadline, now);
             } else {
                 self.jobs.insert(index, Job { state: JobState::Ready, ..job });
             }
@@ -356,7 +376,7 @@ impl Queue {
     }
 
     /// Ends an attempt whose lease ran out at `end`. The job has been taken out of the table.
-    fn expire_lease(&mut self, index: Index, mut job: Job, end: Duration) {
+    fn expire_lease(&mut self, index: Index, mut job: Job, end: Duration, now: Duration) {
         (job.claim, job.has_returned) = (None, true);
         if end >= self.attempt_deadline(&job) {
             // With a valid receipt, the worker could release the job and get the attempt back, so the job would run forever.
@@ -367,7 +387,7 @@ impl Queue {
             job.error = "the lease expired: the worker stopped, or was too slow".into();
         }
         if job.attempts >= self.config.max_attempts {
-            return self.dead_letter(index, job);
+            return self.dead_letter(index, job, now);
         }
         let is_next_attempt_last = job.attempts + 1 == self.config.max_attempts;
         let state = JobState::Delayed(log_time_after(end, self.config.redelivery_delay(index, job.attempts)));
@@ -497,7 +517,7 @@ impl Queue {
                 self.jobs.insert(index, Job { state, turn, error: error.clone(), ..job });
             }
             Settlement::Retry { error, .. } | Settlement::DeadLetter(error) => {
-                self.dead_letter(index, Job { error: error.clone(), ..job });
+                self.dead_letter(index, Job { error: error.clone(), ..job }, now);
             }
         }
         true

@@ -4,8 +4,8 @@
 //! it was added, and nothing above the log's level is proposed or sent. The level rises by a log entry, once
 //! every member has said that it reads the next one.
 //!
-//! Level 11 is the only one so far. A further one, with one operation, exists for the tests of this mechanism
-//! ([`Settings::TEST_FORMAT_LEVEL`]).
+//! [`Settings`] has a constant for each level. One above the newest, with one operation, exists for the tests of this
+//! mechanism ([`Settings::TEST_FORMAT_LEVEL`]).
 //!
 //! Operations state their levels beside their definitions. No such function has a catch-all arm: a new kind does not
 //! compile until it has a level.

@@ -52,7 +52,7 @@ JOB_OUTCOME_CANCELLED: JobOutcome
 JOB_OUTCOME_UNKNOWN: JobOutcome
 
 class QueueConfig(_message.Message):
-    __slots__ = ("query", "lease", "max_attempts", "backoff", "max_backoff", "order_by", "max_in_flight", "max_dead_letters", "timeout", "max_leased", "rate", "on_dead_letter", "run_redacted", "max_per_group", "dead_letter_type", "all_entries")
+    __slots__ = ("query", "lease", "max_attempts", "backoff", "max_backoff", "order_by", "max_in_flight", "max_dead_letters", "timeout", "max_leased", "rate", "on_dead_letter", "run_redacted", "max_per_group", "dead_letter_type", "all_entries", "dead_letter_ttl")
     QUERY_FIELD_NUMBER: _ClassVar[int]
     LEASE_FIELD_NUMBER: _ClassVar[int]
     MAX_ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -69,6 +69,7 @@ class QueueConfig(_message.Message):
     MAX_PER_GROUP_FIELD_NUMBER: _ClassVar[int]
     DEAD_LETTER_TYPE_FIELD_NUMBER: _ClassVar[int]
     ALL_ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    DEAD_LETTER_TTL_FIELD_NUMBER: _ClassVar[int]
     query: _log_pb2.Query
     lease: _duration_pb2.Duration
     max_attempts: int
@@ -85,7 +86,8 @@ class QueueConfig(_message.Message):
     max_per_group: int
     dead_letter_type: str
     all_entries: bool
-    def __init__(self, query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., order_by: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., max_dead_letters: _Optional[int] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_leased: _Optional[int] = ..., rate: _Optional[float] = ..., on_dead_letter: _Optional[_Union[OnDeadLetter, str]] = ..., run_redacted: bool = ..., max_per_group: _Optional[int] = ..., dead_letter_type: _Optional[str] = ..., all_entries: bool = ...) -> None: ...
+    dead_letter_ttl: _duration_pb2.Duration
+    def __init__(self, query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., order_by: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., max_dead_letters: _Optional[int] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_leased: _Optional[int] = ..., rate: _Optional[float] = ..., on_dead_letter: _Optional[_Union[OnDeadLetter, str]] = ..., run_redacted: bool = ..., max_per_group: _Optional[int] = ..., dead_letter_type: _Optional[str] = ..., all_entries: bool = ..., dead_letter_ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class CreateQueueRequest(_message.Message):
     __slots__ = ("name", "config", "after")
@@ -243,7 +245,7 @@ class ListQueuesResponse(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("name", "config", "backlog", "leased", "dead_letters", "acknowledged", "scanned", "oldest_index", "oldest_time", "stalled", "paused", "scheduled", "cancelled", "retrying", "estimated", "outcomes_from", "records", "record_limit")
+    __slots__ = ("name", "config", "backlog", "leased", "dead_letters", "acknowledged", "scanned", "oldest_index", "oldest_time", "stalled", "paused", "scheduled", "cancelled", "retrying", "estimated", "outcomes_from", "records", "record_limit", "expired_dead_letters")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFIG_FIELD_NUMBER: _ClassVar[int]
     BACKLOG_FIELD_NUMBER: _ClassVar[int]
@@ -262,6 +264,7 @@ class Queue(_message.Message):
     OUTCOMES_FROM_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     RECORD_LIMIT_FIELD_NUMBER: _ClassVar[int]
+    EXPIRED_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
     name: str
     config: QueueConfig
     backlog: int
@@ -280,7 +283,8 @@ class Queue(_message.Message):
     outcomes_from: int
     records: int
     record_limit: int
-    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: bool = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ..., retrying: _Optional[int] = ..., estimated: bool = ..., outcomes_from: _Optional[int] = ..., records: _Optional[int] = ..., record_limit: _Optional[int] = ...) -> None: ...
+    expired_dead_letters: int
+    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: bool = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ..., retrying: _Optional[int] = ..., estimated: bool = ..., outcomes_from: _Optional[int] = ..., records: _Optional[int] = ..., record_limit: _Optional[int] = ..., expired_dead_letters: _Optional[int] = ...) -> None: ...
 
 class DeleteQueueRequest(_message.Message):
     __slots__ = ("name", "if_empty")

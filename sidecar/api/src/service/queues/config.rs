@@ -67,6 +67,11 @@ pub(in crate::service) fn from_proto(wanted: v1::QueueConfig, default: QueueConf
         needs_grant: default.needs_grant,
         grant_version: default.grant_version,
         widening: default.widening,
+        dead_letter_ttl: match duration("dead_letter_ttl", wanted.dead_letter_ttl)? {
+            None => default.dead_letter_ttl,
+            Some(Duration::ZERO) => None,
+            ttl => ttl,
+        },
         blocks_on_dead_letter: match v1::OnDeadLetter::try_from(wanted.on_dead_letter) {
             Ok(v1::OnDeadLetter::Unspecified) => default.blocks_on_dead_letter,
             Ok(policy) => policy == v1::OnDeadLetter::Block,
@@ -97,5 +102,6 @@ pub(in crate::service) fn to_proto(config: QueueConfig) -> v1::QueueConfig {
         on_dead_letter: policy.into(),
         run_redacted: Some(config.runs_redacted),
         all_entries,
+        dead_letter_ttl: Some(synod_proto::duration(config.dead_letter_ttl.unwrap_or_default())),
     }
 }
