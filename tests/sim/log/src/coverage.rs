@@ -286,6 +286,7 @@ kinds! {
         CancelledWhileRunning = "cancelled_while_running",
         ConcurrentGroup = "concurrent_group",
         DeathReport = "death_report",
+        DeadLetterExpiry = "dead_letter_expiry",
         QueueSeek = "queue_seek",
         SecondQuery = "second_query",
         Tick = "tick",

@@ -94,6 +94,14 @@ impl JobModel {
         self.queues.get(queue).is_some_and(|queue| queue.issued.contains(&receipt))
     }
 
+    /// Ends the jobs whose dead letters have expired.
+    pub(super) fn expire(&mut self, queue: &str, dead_letters: &[Index]) {
+        let Some(queue) = self.queues.get_mut(queue) else { return };
+        for index in dead_letters {
+            queue.finish(*index, JobOutcome::Dead);
+        }
+    }
+
     pub(super) fn check(
         &mut self,
         step: &Transition<'_>,

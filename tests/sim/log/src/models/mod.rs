@@ -13,6 +13,7 @@
 //! | `turns` | no job and no group starves |
 //! | `claims` | a retried claim gets the same jobs, and a cancelled one uses no attempt |
 //! | `deaths` | each death of a job has one report, which revives no stream |
+//! | `dead_letters` | a dead letter expires at its age and not before, and each expiry is counted |
 //! | `timers` | due times and the due clock against the true time |
 //! | `schedules` | no tick is early, repeated or missing |
 //! | `locks` | mutual exclusion, the order of waiters, TTLs and fencing tokens |
@@ -24,6 +25,7 @@ mod appends;
 mod archive;
 mod caches;
 mod claims;
+mod dead_letters;
 mod deaths;
 mod demotion;
 mod groups;
@@ -59,6 +61,7 @@ pub(crate) struct Models {
     appends: appends::AppendModel,
     claims: claims::ClaimModel,
     deaths: deaths::DeathModel,
+    dead_letters: dead_letters::DeadLetterModel,
     turns: turns::TurnModel,
     reads: reads::ReadModel,
     caches: caches::CacheModel,
@@ -102,6 +105,7 @@ impl Models {
         self.caches.check(step, &self.removal, coverage)?;
         self.holds.check(step, &changed, coverage)?;
         self.timers.check(step, intent, &changed)?;
+        self.dead_letters.check(step, &mut self.jobs, coverage)?;
         self.jobs.check(step, intent, &self.removal, coverage)?;
         self.jobs.check_removals(step, &changed, &self.holds, coverage)?;
         self.jobs.compare(step, coverage)?;

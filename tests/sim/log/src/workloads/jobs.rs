@@ -22,6 +22,10 @@ const MAX_SEARCHES: usize = 2_000;
 /// The highest `max_in_flight`.
 const MAX_IN_FLIGHT: u64 = 8;
 
+/// Short enough to pass in a run, and long enough to race with reports and retries.
+const DEAD_LETTER_TTLS: [Option<Duration>; 3] =
+    [None, Some(Duration::from_secs(1)), Some(Duration::from_secs(3))];
+
 pub(super) const JOBS: Requests = &[
     (30, enqueue),
     (40, claim_or_create),
@@ -63,7 +67,7 @@ fn create(client: &mut Client<'_>) -> Option<Request> {
     let number = client.random.below(client.mix.queues);
     let mut fixed = Random::new(client.mix.seed ^ (number + 1));
     let has_groups = fixed.chance(800);
-    let config = QueueConfig {
+    let mut config = QueueConfig {
         order_by: if has_groups { format!("{GROUP}:") } else { String::new() },
         lease: Duration::from_secs(2),
         max_attempts: 1_000,
@@ -79,6 +83,9 @@ fn create(client: &mut Client<'_>) -> Option<Request> {
         dead_letter_type: fixed.one_of(&["", "y", "mail"]).into(),
         ..QueueConfig::new(query("mail"))
     };
+    if !config.blocks_on_dead_letter {
+        config.dead_letter_ttl = fixed.one_of(&DEAD_LETTER_TTLS);
+    }
     let after = client.random.chance(200).then(|| client.index());
     Some(on_queue(&format!("queue-{number}"), QueueAction::Create { config, after }).into())
 }
@@ -94,6 +101,9 @@ fn update(client: &mut Client<'_>) -> Option<Request> {
     if config.max_per_group > 1 {
         config.max_per_group = 1 + client.random.below(3) as u32;
         config.max_in_flight = 1 + client.random.below(MAX_IN_FLIGHT) as u32;
+    }
+    if !config.blocks_on_dead_letter {
+        config.dead_letter_ttl = client.random.one_of(&DEAD_LETTER_TTLS);
     }
     let is_paused = !queue.is_paused && client.random.chance(100);
     let update =

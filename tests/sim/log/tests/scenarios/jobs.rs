@@ -267,6 +267,99 @@ fn a_report_revives_no_stream_that_ends_after_its_search() {
     assert!(workers.log.view().stored(workers.log.state.last_index()).unwrap().tags().eq(["a:1"]));
 }
 
+const MINUTE: Option<Duration> = Some(Duration::from_secs(60));
+
+/// The queue's dead letters, and the number of those that have expired. A member that starts from a snapshot must agree.
+fn dead_and_expired(workers: &Workers) -> (Vec<u64>, u64) {
+    assert!(SystemState::decode(workers.log.state.encode()).unwrap() == workers.log.state);
+    let queue = queue(&workers.log);
+    (queue.dead_letters.keys().map(|index| index.0).collect(), queue.expired_dead_letters())
+}
+
+#[test]
+fn a_dead_letter_expires_at_its_age_and_frees_its_queue_and_the_trim() {
+    let mut workers = Workers::new(|config| {
+        (config.dead_letter_ttl, config.max_dead_letters, config.max_in_flight) = (MINUTE, 1, 1);
+    });
+    workers.enqueue("b:1", 2);
+    assert_eq!(workers.drain(&dead()), [1]);
+    workers.wait(59);
+    assert_eq!((dead_and_expired(&workers), queue(&workers.log).trim_limit()), ((vec![1], 0), Index(0)));
+    assert_eq!(workers.log.state.queues().next_due(), MINUTE, "an idle log wakes up for the expiry");
+    workers.wait(1);
+    assert_eq!(dead_and_expired(&workers), (vec![], 1));
+    assert_eq!((workers.outcome(1), queue(&workers.log).trim_limit()), (Some(JobOutcome::Dead), Index(1)));
+    assert_eq!(workers.drain(&Settlement::Ack), [2]);
+}
+
+#[test]
+fn an_earlier_dead_letter_ages_from_when_the_ttl_is_set() {
+    let mut workers = Workers::new(|_| {});
+    workers.enqueue("b:1", 1);
+    workers.drain(&dead());
+    // Clearing the option forgets the age.
+    for ttl in [MINUTE, None] {
+        workers.update(|update| update.config.dead_letter_ttl = ttl).unwrap();
+        workers.wait(50);
+    }
+    workers.update(|update| update.config.dead_letter_ttl = Some(DAY)).unwrap();
+    workers.wait(30);
+    // Changing it does not.
+    workers.update(|update| update.config.dead_letter_ttl = MINUTE).unwrap();
+    workers.wait(29);
+    assert_eq!(dead_and_expired(&workers), (vec![1], 0));
+    workers.wait(1);
+    assert_eq!(dead_and_expired(&workers), (vec![], 1));
+}
+
+#[test]
+fn a_retried_or_replayed_dead_letter_has_a_new_age_when_it_dies_again() {
+    let mut workers = Workers::new(|config| config.dead_letter_ttl = MINUTE);
+    workers.enqueue("b:1", 1);
+    workers.drain(&dead());
+    workers.wait(50);
+    workers.log.on_queue(QueueAction::Requeue(None)).unwrap();
+    workers.wait(50);
+    assert_eq!(workers.drain(&dead()), [1]);
+    workers.wait(50);
+    workers.seek(0);
+    assert_eq!(workers.drain(&dead()), [1]);
+    workers.wait(59);
+    assert_eq!(dead_and_expired(&workers), (vec![1], 0));
+    workers.wait(1);
+    assert_eq!(dead_and_expired(&workers), (vec![], 1));
+}
+
+#[test]
+fn a_dead_letter_expires_only_after_its_report() {
+    let mut workers =
+        Workers::new(|config| (config.dead_letter_ttl, config.dead_letter_type) = (MINUTE, "failed".into()));
+    workers.enqueue("a:1", 1);
+    workers.drain(&dead());
+    workers.wait(600);
+    assert_eq!(dead_and_expired(&workers), (vec![1], 0));
+    assert_eq!(workers.log.state.queues().next_due(), None, "no empty batch would remove it");
+    workers.log.apply(workers.next_report()).unwrap();
+    workers.wait(0);
+    assert_eq!(dead_and_expired(&workers), (vec![], 1));
+}
+
+#[test]
+fn a_ttl_has_bounds_needs_its_format_level_and_excludes_blocking() {
+    let plain = queue(&Workers::new(|_| {}).log).config.clone();
+    let create = |dead_letter_ttl, blocks_on_dead_letter| {
+        let config = QueueConfig { dead_letter_ttl, blocks_on_dead_letter, ..plain.clone() };
+        let action = QueueAction::Create { config, after: None };
+        Operation::Queue(Box::new(QueueOperation { name: "jobs".into(), action }))
+    };
+    assert_eq!([None, MINUTE].map(|ttl| create(ttl, false).level()), [11, 12]);
+    assert!(create(MINUTE, false).validate().is_ok() && create(None, true).validate().is_ok());
+    assert!(create(MINUTE, true).validate().is_err());
+    for ttl in [Duration::from_millis(999), 366 * DAY] {
+        assert!(create(Some(ttl), false).validate().is_err(), "{ttl:?}");
+    }
+}
+
 /// Regression: it cancelled the job that had the same index by then.
 #[test]
 fn a_delayed_cancellation_does_not_reach_the_next_generation_of_its_queue() {
