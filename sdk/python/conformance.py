@@ -189,6 +189,7 @@ def queue_json(queue: synod.QueueInfo) -> dict:
         "max_in_flight": config.max_in_flight,
         "max_per_group": config.max_per_group,
         "dead_letter_type": config.dead_letter_type,
+        "dead_letter_ttl_ms": round(config.dead_letter_ttl * 1000),
         "on_dead_letter": config.on_dead_letter,
         "run_redacted": config.run_redacted,
     }
@@ -217,7 +218,7 @@ def schedule_json(schedule: synod.ScheduleInfo) -> dict:
 
 
 def queue_options(args: dict) -> dict:
-    durations = ("lease_ms", "backoff_ms", "max_backoff_ms", "job_timeout_ms")
+    durations = ("lease_ms", "backoff_ms", "max_backoff_ms", "job_timeout_ms", "dead_letter_ttl_ms")
     limits = ("max_attempts", "max_in_flight", "max_dead_letters", "max_leased", "max_per_group", "rate")
     return options(
         args, "query", "order_by", "on_dead_letter", "dead_letter_type", "run_redacted", "after", *durations, *limits

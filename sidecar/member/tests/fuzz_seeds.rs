@@ -12,8 +12,10 @@ use synod_log::history::{
     AcceptedLoss, Content, HistoryFile, HistoryOperation, Outcome, Progress, Range, Report, Work,
 };
 use synod_log::membership::{Change, ConfigurationEntry};
-use synod_log::query::TermKey;
-use synod_log::queues::{JobAction, JobPosition, QueueAction, QueueOperation};
+use synod_log::query::{Query, TermKey};
+use synod_log::queues::{
+    JobAction, JobPosition, Match, QueueAction, QueueConfig, QueueOperation, Receipt, Scan, Settlement,
+};
 use synod_log::retention::{Lifetime, Policy, Rule, Selector};
 use synod_log::schedules::{Advance, ScheduleAction, ScheduleOperation, TickCursor};
 use synod_log::settings::Settings;
@@ -78,6 +80,7 @@ pub(crate) fn all_seeds() -> Vec<Seed> {
         let bytes = (1..40 + at * 23).map(|n| mix(n ^ n.rotate_left(17) ^ (at << 32)));
         seeds.push(("accepted", format!("seed-{at:02}"), bytes.collect()));
     }
+    seeds.extend(dead_letter_ttl_seeds());
     seeds.extend(requests());
     seeds.extend(rare_messages(&state.encode()));
     seeds.extend(Recorder::default().run());
@@ -213,6 +216,39 @@ fn rare_history_operations() -> Vec<Operation> {
         HistoryOperation::SetTiering { is_enabled: true, local_bytes: Some(1) }.into(),
         HistoryOperation::ResetTiering.into(),
     ]
+}
+
+/// What level 12 has added: a queue with a `dead_letter_ttl`, a dead letter that has expired, and one that will.
+fn dead_letter_ttl_seeds() -> [Seed; 2] {
+    let on_queue = |action| Operation::Queue(Box::new(QueueOperation { name: "name".into(), action }));
+    let ttl = Duration::from_secs(5);
+    let config = QueueConfig { dead_letter_ttl: Some(ttl), ..QueueConfig::new(Query { items: Vec::new() }) };
+    let jobs = [1, 2].map(|index| Match { index: Index(index), jiffy: 0, group: None, bytes: 3 });
+    // The queue has the id 1, and the leases the next two numbers.
+    let scan = Scan::new(1, Index(0), Index(2), jobs.into());
+    let kill = |index: u64| {
+        let receipt = Receipt { index: Index(index), token: index + 1 };
+        on_queue(QueueAction::Settle(vec![receipt], Settlement::DeadLetter("failed".into())))
+    };
+    let batch = |operations: Vec<Operation>| {
+        let commands = operations.into_iter().map(command).collect();
+        Value::Batch { ballot: Ballot::ZERO, advance: ttl, time: None, commands }.encode()
+    };
+    let first = batch(vec![
+        Operation::Append(Append::plain(vec![Bytes::from_static(b"job"); 2])),
+        on_queue(QueueAction::Create { config, after: None }),
+        on_queue(QueueAction::Claim { max: 2, scan, worker: String::new(), id: None }),
+        kill(1),
+    ]);
+    let mut genesis = genesis();
+    genesis.settings.format_level = Settings::DEAD_LETTER_TTL_LEVEL;
+    let mut state = SystemState::new(&genesis);
+    state.apply(Slot(1), &first).expect("a valid batch");
+    state.apply(Slot(2), &batch(vec![kill(2)])).expect("a valid batch");
+    let queue = &state.queues().all()["name"];
+    assert_eq!((queue.expired_dead_letters(), queue.dead_letters.len()), (1, 1));
+    [("value", first), ("snapshot", state.encode())]
+        .map(|(target, bytes)| (target, "seed-dead-letter-ttl".to_owned(), bytes.to_vec()))
 }
 
 fn values() -> Vec<Value> {

@@ -56,6 +56,27 @@ async fn declarations_converge_and_keep_jobs() {
     assert_eq!((status.backlog, status.max_leased, status.max_in_flight), (1, 0, 1_000));
 }
 
+/// An operator of 0.4.0 does not know the option, and leaves it unset.
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_declaration_that_names_the_dead_letter_ttl_changes_it() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let mut admin = AdminClient::new(channel(&cluster.members[0].data_dir.join("admin.sock")).unwrap());
+    let day = Some(Duration::from_hours(24));
+    let queue = create_queue(&client, QueueOptions { dead_letter_ttl: day, ..QueueOptions::default() }).await;
+    for (dead_letter_ttl, expected) in [(None, day), (Some(synod_proto::duration(Duration::ZERO)), None)] {
+        let config = Some(v1::QueueConfig { query: types(&["job"]), dead_letter_ttl, ..Default::default() });
+        let jobs = JobDeclarations {
+            cluster_id: cluster.cluster_id.as_bytes().to_vec().into(),
+            queues: vec![v1::CreateQueueRequest { name: "jobs".into(), config, after: None }],
+            ..Default::default()
+        };
+        admin.apply_jobs(jobs.clone()).await.unwrap();
+        assert!(admin.check_jobs(jobs).await.unwrap().into_inner().queues[0].is_current);
+        assert_eq!(queue.get(Consistency::Linearizable).await.unwrap().dead_letter_ttl, expected);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_queue_replaces_another_only_if_it_gets_exactly_the_unfinished_jobs() {
     let cluster = Cluster::start_formed(1).await;

@@ -40,6 +40,7 @@ type queueArguments struct {
 
 	MaxPerGroup        uint32            `json:"max_per_group"`
 	DeadLetterType     *string           `json:"dead_letter_type"`
+	DeadLetterTTLMs    *int64            `json:"dead_letter_ttl_ms"`
 	Lease              []string          `json:"lease"`
 	Queues             []string          `json:"queues"`
 	Weights            map[string]uint32 `json:"weights"`
@@ -84,12 +85,16 @@ func queueCreate(c call) (any, error) {
 }
 
 func (c call) queueConfig() synod.QueueConfig {
+	var ttl *time.Duration
+	if c.DeadLetterTTLMs != nil {
+		ttl = new(milliseconds(*c.DeadLetterTTLMs))
+	}
 	return synod.QueueConfig{
 		Query: c.Query.of(), Lease: milliseconds(c.LeaseMs), MaxAttempts: c.MaxAttempts, OrderBy: c.OrderBy,
 		Backoff: milliseconds(c.BackoffMs), MaxBackoff: milliseconds(c.MaxBackoffMs),
 		MaxInFlight: c.MaxInFlight, MaxDeadLetters: c.MaxDeadLetters,
 		JobTimeout: milliseconds(c.JobTimeoutMs), MaxLeased: c.MaxLeased, Rate: c.Rate, OnDeadLetter: onDeadLetter[c.OnDeadLetter],
-		RunRedacted: c.RunRedacted, MaxPerGroup: c.MaxPerGroup, DeadLetterType: c.DeadLetterType,
+		RunRedacted: c.RunRedacted, MaxPerGroup: c.MaxPerGroup, DeadLetterType: c.DeadLetterType, DeadLetterTTL: ttl,
 	}
 }
 
@@ -181,6 +186,7 @@ func queueJSON(info synod.QueueInfo) object {
 		"order_by": info.Config.OrderBy, "paused": info.Paused, "scheduled": info.Scheduled, "cancelled": info.Cancelled,
 		"job_timeout_ms": info.Config.JobTimeout.Milliseconds(), "max_leased": info.Config.MaxLeased, "rate": info.Config.Rate,
 		"on_dead_letter": nameOf(onDeadLetter, info.Config.OnDeadLetter), "run_redacted": info.Config.RunRedacted,
+		"dead_letter_ttl_ms": orZero(info.Config.DeadLetterTTL).Milliseconds(), "expired_dead_letters": info.ExpiredDeadLetters,
 	}
 }
 
