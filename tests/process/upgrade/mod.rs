@@ -2,9 +2,9 @@
 //! (docs/operate/upgrade.md).
 //!
 //! The older version is the release that the script `baseline` names (docs: design/compatibility.md, "Upgrade tests").
-//! The newer one is this build with the format level that exists only in tests (docs: design/compatibility.md, "The
-//! test level").
+//! The newer one is this build.
 
+mod applications;
 mod encodings;
 mod recorded;
 mod unsupported;
@@ -17,13 +17,14 @@ use std::process::Command;
 use std::sync::LazyLock;
 use synod_proto::v1::MemberState;
 
-/// The newest format level of the baseline. It becomes a literal with the first release.
-const OLD_LEVEL: u32 = synod_log::Settings::FORMAT_LEVEL;
+/// The newest format level of the baseline.
+const OLD_LEVEL: u32 = 11;
+/// While this build has added no level, this is the one that exists only in tests (docs: design/compatibility.md, "The test level").
 const NEW_LEVEL: u32 = OLD_LEVEL + 1;
 
-/// The program of the baseline; `None` until there is a release.
-static BASELINE: LazyLock<Option<PathBuf>> =
-    LazyLock::new(|| run(&mut Command::new(file("baseline"))).lines().next().map(PathBuf::from));
+/// The program of the baseline.
+static BASELINE: LazyLock<PathBuf> =
+    LazyLock::new(|| PathBuf::from(run(&mut Command::new(file("baseline"))).trim()));
 
 fn file(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/process/upgrade").join(name)
@@ -36,9 +37,10 @@ fn run(command: &mut Command) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-async fn start_baseline() -> Cluster {
+async fn start_baseline(prepare: impl Fn(&mut Member)) -> Cluster {
     let cluster = Cluster::start_with(3, |member| {
-        member.program.clone_from(&BASELINE);
+        prepare(member);
+        select_version(member, OLD_LEVEL);
         member.log_file = Some(member.data_dir.with_extension("log"));
     })
     .await;
@@ -46,13 +48,18 @@ async fn start_baseline() -> Cluster {
     cluster
 }
 
-/// Stops a member, and makes its next start one of the version that reads up to `level`.
-fn install_version(member: &mut Member, level: u32) {
+/// Makes a member's next start one of the version that reads up to `level`.
+fn select_version(member: &mut Member, level: u32) {
     const FLAG: &str = "--test-format-level";
-    assert_eq!(member.terminate(), Some(0), "{}: {:?}", member.name, member.log_tail());
-    member.program = if level == OLD_LEVEL { BASELINE.clone() } else { None };
+    member.program = (level == OLD_LEVEL).then(|| BASELINE.clone());
     member.extra.retain(|argument| argument != FLAG);
-    member.extra.extend((level == NEW_LEVEL).then(|| FLAG.to_owned()));
+    member.extra.extend((level > synod_log::Settings::FORMAT_LEVEL).then(|| FLAG.to_owned()));
+}
+
+/// Stops a member, and selects its next version.
+fn install_version(member: &mut Member, level: u32) {
+    assert_eq!(member.terminate(), Some(0), "{}: {:?}", member.name, member.log_tail());
+    select_version(member, level);
 }
 
 async fn transfer_leadership(cluster: &Cluster, to: usize) {
@@ -104,7 +111,7 @@ async fn level(cluster: &Cluster, n: usize) -> Option<u32> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: upgrade"]
 async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
-    let mut cluster = start_baseline().await;
+    let mut cluster = start_baseline(|_| {}).await;
     let load = Load::start(&cluster.members, 4);
     let readers = Readers::start(&cluster.members, &load.known);
     load.advance().await;
