@@ -46,7 +46,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # the suite upgrade builds the last release
+          fetch-depth: 0 # the suites upgrade and e2e build the last release
           persist-credentials: false
       - uses: ./.github/actions/setup
         with:

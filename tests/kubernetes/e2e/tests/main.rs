@@ -18,6 +18,7 @@ mod install;
 mod ipv6;
 mod kubernetes;
 mod kustomize;
+mod last_release;
 mod objects;
 mod placement;
 mod platforms;

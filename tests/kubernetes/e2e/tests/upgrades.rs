@@ -7,13 +7,13 @@ use synod_e2e::synod::{PODS, with_images};
 use synod_e2e::{OrPanic, Test, root};
 
 /// Waits until the log's three members run this sidecar and the log is Ready. Asserts that they restarted one at a time.
-fn wait_rolled(test: &Test, sidecar: &str) {
+pub(super) fn wait_rolled(test: &Test, sidecar: &str) {
     test.wait_restarted(&PODS, sidecar, 240);
     test.wait_log("log", 3);
 }
 
 /// Raises the log's format level by one, as soon as every member has reported that it reads that level.
-fn raise_format_level(test: &Test) {
+pub(super) fn raise_format_level(test: &Test) {
     let settings = |arguments: &[&str]| -> Option<Value> {
         let leader = test.leader("log");
         let command = ["exec", &leader, "-c", "synod", "--", "synod", "admin", "settings"];
