@@ -2,7 +2,7 @@
 //! (docs: design/compatibility.md, "Golden files").
 
 use super::file;
-use super::recorded::{recordings, unpack};
+use super::recordings::{recordings, unpack};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;

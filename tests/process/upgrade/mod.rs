@@ -6,7 +6,7 @@
 
 mod applications;
 mod encodings;
-mod recorded;
+mod recordings;
 mod unsupported;
 
 use crate::common::{Cluster, Member, stderr, until};
