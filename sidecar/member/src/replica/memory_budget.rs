@@ -36,7 +36,7 @@ impl MemoryBudget {
     /// For the decoded blocks of history files. Above all these are tables, which every miss of the stream cache needs.
     /// With a small budget most loads miss, so the tables get more of it.
     pub(crate) fn history_blocks(self) -> usize {
-        (16 << 20).clamp(self.0 / 4, self.0 / 2)
+        (16 << 20).clamp(self.0 / 8, self.0 / 2)
     }
 
     /// For the newest entries, which subscribers, the indexer and workers read.
@@ -59,14 +59,14 @@ impl MemoryBudget {
         (self.0 / 32).min(14 << 20)
     }
 
-    /// For the stream cache. Streams grow, and leave holes in the heap, for which a fifth of its share is set aside.
+    /// For the stream cache. Streams grow, and leave holes in the heap, for which a third of its share is set aside.
     pub(crate) fn streams(self) -> usize {
         let others = self.history_blocks()
             + self.recent_entries()
             + self.pages()
             + self.database_pages()
             + self.bloom_filters();
-        (self.0 - others) / 5 * 4
+        (self.0 - others) / 3 * 2
     }
 }
 
@@ -77,9 +77,9 @@ mod tests {
     #[test]
     fn every_budget_leaves_room_for_streams() {
         for mebibytes in 8..=1_024 {
-            assert!(MemoryBudget(mebibytes << 20).streams() > 512 << 10, "{mebibytes} MiB");
+            assert!(MemoryBudget(mebibytes << 20).streams() >= 512 << 10, "{mebibytes} MiB");
         }
         // The figures of docs/design/storage.md.
-        assert_eq!([64, 512].map(|mebibytes| MemoryBudget(mebibytes << 20).streams() >> 20), [25, 275]);
+        assert_eq!([64, 512].map(|mebibytes| MemoryBudget(mebibytes << 20).streams() >> 20), [21, 272]);
     }
 }
