@@ -139,20 +139,21 @@ pub fn leader_unreachable(summary: &StatusSummary) -> Option<Failure> {
 
 /// Too little disk space for appends.
 pub fn disk_full(why: DiskFull) -> Failure {
-    let whose = match why {
-        DiskFull::Own => "this member",
-        DiskFull::Leader => "the leader",
+    let cause = match why {
+        DiskFull::Own => "the disk of this member is almost full:",
+        DiskFull::Leader => "the disk of the leader is almost full:",
+        // A log of one member reports this too, if its disk has filled after the append was admitted.
+        DiskFull::Quorum => "too few members are up and have disk space: start those that are down,",
         DiskFull::Backlog => {
             let message = "a backlog of jobs has almost filled the disk, and the rest is kept for its workers: run more \
                            workers, or make the volume larger. Pausing the queue and `synod queue update --after` \
                            drops jobs without running them";
             return rejected(Reason::DiskFull, message);
         }
-        DiskFull::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),
     };
     let message = format!(
-        "the disk of {whose} is almost full: make the volume larger, or shorten the retention, which removes entries \
-         once queues and consumers have finished them"
+        "{cause} make the volume larger, or shorten the retention, which removes entries once queues and consumers have \
+         finished them"
     );
     rejected(Reason::DiskFull, message)
 }
@@ -261,7 +262,7 @@ pub fn rejection(rejection: &Rejection) -> Failure {
         Rejection::Backpressure => {
             rejected(Reason::Backpressure, rejection).retry_after(BACKPRESSURE_RETRY_HINT)
         }
-        Rejection::QuorumFull => rejected(Reason::DiskFull, rejection),
+        Rejection::QuorumFull => disk_full(DiskFull::Quorum),
         Rejection::Invalid(error) => invalid_command(error),
         Rejection::Identity(error) => identity_error(error),
         Rejection::Settings(SettingsError::VersionConflict { .. }) => {
