@@ -132,10 +132,7 @@ pub enum Rejection {
     #[error("too many appends are waiting: slow down and try again")]
     Backpressure,
     /// Not appended: the voters that are up and have disk space are no quorum.
-    #[error(
-        "too few members are up and have disk space: make the volume larger where it is full, trim the log, or start the \
-         members that are down"
-    )]
+    #[error("too few members are up and have disk space")]
     QuorumFull,
     /// Not appended: the command exceeds a limit.
     #[error(transparent)]

@@ -100,7 +100,7 @@ fn log_space(event: SpaceEvent) {
     match event {
         SpaceEvent::QuorumFull => tracing::error!(
             "appends are rejected, because the running voters with disk space are not a quorum: make the full volumes \
-             larger, trim the log, or start or replace the members that are down"
+             larger, shorten the retention, or start or replace the members that are down"
         ),
         SpaceEvent::QuorumHasSpace => tracing::info!("a quorum has disk space again"),
         SpaceEvent::Transfer(to) => {
