@@ -38,7 +38,7 @@ pub const QUEUES: usize = 256;
 pub const QUEUE_RECORDS: usize = 65_536;
 /// Number of records that each queue may use even if the pool is empty.
 pub const QUEUE_GUARANTEED_RECORDS: usize = 64;
-/// Number of cancelled and discarded jobs that a queue remembers.
+/// Number of cancelled and discarded jobs that a queue remembers. It remembers as many expired dead letters.
 pub const QUEUE_OUTCOMES: usize = 4_096;
 /// Maximum number of queues in one claim.
 pub const CLAIM_QUEUES: usize = QUEUES;

@@ -121,7 +121,7 @@ impl Queue {
             && let Some((_, index)) = self.expiry.candidates.pop_first()
         {
             self.take_dead_letter(index);
-            self.record_outcome(index, Exception::Discarded);
+            self.record_expiry(index);
             self.expiry.count = self.expiry.count.saturating_add(1);
         }
     }

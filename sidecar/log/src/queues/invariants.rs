@@ -75,6 +75,7 @@ impl Queue {
     fn check_records(&self) -> Result<(), Violation> {
         ensure_le!(PART, self.expedited.len(), limits::JOBS_PER_REQUEST);
         ensure_le!(PART, self.outcomes.records.len(), limits::QUEUE_OUTCOMES);
+        ensure_le!(PART, self.expiry.outcomes.len(), limits::QUEUE_OUTCOMES);
         ensure_le!(PART, self.filter.fired.len(), limits::CLOCK_REWINDS);
         let mut leased_by_group = BTreeMap::new();
         for (index, job) in self.jobs.records() {

@@ -40,6 +40,7 @@ impl Queue {
         Some(match self.outcomes.records.get(&index) {
             Some(Exception::Cancelled) => JobOutcome::Cancelled,
             Some(Exception::Discarded | Exception::CancelledDead) => JobOutcome::Dead,
+            None if self.expiry.outcomes.contains(&index) => JobOutcome::Dead,
             None if is_complete && is_job => JobOutcome::Done,
             None => JobOutcome::Unknown,
         })
@@ -57,6 +58,15 @@ impl Queue {
             && let Some((oldest, _)) = self.outcomes.records.pop_first()
         {
             inject!(DroppedOutcomeIsDone, return);
+            self.forget_outcomes_through(oldest);
+        }
+    }
+
+    pub(super) fn record_expiry(&mut self, index: Index) {
+        self.expiry.outcomes.insert(index);
+        if self.expiry.outcomes.len() > limits::QUEUE_OUTCOMES
+            && let Some(oldest) = self.expiry.outcomes.pop_first()
+        {
             self.forget_outcomes_through(oldest);
         }
     }

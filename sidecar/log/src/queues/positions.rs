@@ -99,8 +99,9 @@ impl Queue {
         self.forget_outcomes_through(after);
         let is_replayed =
             |index: &Index, exception: &mut Exception| *index > after && *exception == Exception::Discarded;
-        let replayed = Vec::from_iter(self.outcomes.records.extract_if(.., is_replayed));
-        if let Some((last, _)) = replayed.last() {
+        let mut replayed = self.expiry.outcomes.split_off(&after.next());
+        replayed.extend(self.outcomes.records.extract_if(.., is_replayed).map(|(index, _)| index));
+        if let Some(last) = replayed.last() {
             self.forget_outcomes_through(self.last_marker.min(*last));
         }
 

@@ -72,6 +72,10 @@ pub(super) struct Expiry {
     /// Those of `since` that may expire, oldest first.
     #[cbor(skip)]
     pub(super) candidates: BTreeSet<(Duration, Index)>,
+    /// The [`limits::QUEUE_OUTCOMES`] expired jobs with the highest indexes. They are kept apart from the other outcomes, so
+    /// that expiries do not displace the cancellations, which a seek must remember.
+    #[n(2)]
+    pub(super) outcomes: BTreeSet<Index>,
 }
 
 /// A queue. Invariant: every matching entry up to `scanned` is a job, in a backlog, a dead letter, or finished.

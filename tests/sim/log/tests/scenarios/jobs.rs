@@ -330,6 +330,31 @@ fn a_retried_or_replayed_dead_letter_has_a_new_age_when_it_dies_again() {
     assert_eq!(dead_and_expired(&workers), (vec![], 1));
 }
 
+/// Regression: the expiries took the place of the cancellation, so the seek ran the cancelled job.
+#[test]
+fn many_expiries_do_not_revive_a_cancelled_job() {
+    let mut workers = Workers::new(|config| config.dead_letter_ttl = MINUTE);
+    workers.enqueue("b:1", 1);
+    let leases = workers.claim(1);
+    workers.settle(&leases, Settlement::Release);
+    let cancel = QueueAction::Jobs { action: JobAction::Cancel, indexes: vec![Index(1)], generation: 0 };
+    workers.log.on_queue(cancel).unwrap();
+    while queue(&workers.log).expired_dead_letters() <= limits::QUEUE_OUTCOMES as u64 {
+        workers.enqueue("b:1", 256);
+        let leases = workers.claim(256);
+        assert!(!leases.is_empty());
+        workers.settle(&leases, dead());
+        workers.wait(60);
+    }
+    let last_expired = 1 + queue(&workers.log).expired_dead_letters();
+    let outcomes = [1, 2, last_expired].map(|job| workers.outcome(job).unwrap());
+    assert_eq!(outcomes, [JobOutcome::Cancelled, JobOutcome::Unknown, JobOutcome::Dead]);
+
+    workers.seek(0);
+    assert_eq!(workers.claim(2)[0].receipt.index, Index(2));
+    assert_ne!(workers.outcome(last_expired), Some(JobOutcome::Dead), "it runs again");
+}
+
 #[test]
 fn a_dead_letter_expires_only_after_its_report() {
     let mut workers =
