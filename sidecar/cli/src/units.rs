@@ -25,7 +25,7 @@ pub(super) fn parse_positive(text: &str) -> Result<Duration, String> {
 /// Parses how long to wait: at most a year.
 pub(super) fn parse_wait(text: &str) -> Result<Duration, String> {
     let wait = parse_duration(text)?;
-    if wait <= MAX_WAIT { Ok(wait) } else { Err("the longest time is a year".into()) }
+    if wait <= MAX_WAIT { Ok(wait) } else { Err("the longest time is 365d".into()) }
 }
 
 /// Like [`parse_wait`], but rejects 0.
