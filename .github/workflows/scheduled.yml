@@ -26,6 +26,7 @@ jobs:
           - suite NAME=mutants
           - suite NAME=search
           - suite NAME=spec
+          - suite NAME=conformance
           - suite NAME=interop
           - suite NAME=upgrade
           - suite NAME=backup

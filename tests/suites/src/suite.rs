@@ -27,8 +27,10 @@ pub(crate) enum Suite {
     Simulation,
     /// Short torture and power-cut runs
     Torture,
-    /// Conformance of the four SDKs
+    /// The own tests of the four SDKs, and the conformance of that for Rust
     Sdk,
+    /// All conformance cases in Go, Python and TypeScript
+    Conformance,
     /// The end-to-end tests that every push runs
     Kubernetes,
     /// All other end-to-end tests

@@ -24,13 +24,13 @@ fn assert_conforms(language: &str) {
 }
 
 #[test]
-#[ignore = "suite: sdk"]
+#[ignore = "suite: conformance"]
 fn go() {
     assert_conforms("go");
 }
 
 #[test]
-#[ignore = "suite: sdk"]
+#[ignore = "suite: conformance"]
 fn python() {
     assert_conforms("python");
 }
@@ -49,7 +49,7 @@ fn rust() {
 }
 
 #[test]
-#[ignore = "suite: sdk"]
+#[ignore = "suite: conformance"]
 fn typescript() {
     assert_conforms("typescript");
 }
