@@ -33,6 +33,4 @@ jobs:
         if: failure()
         with:
           name: logs
-          path: |
-            target/cluster/*/log
-            target/demo/failure.log
+          path: target/cluster/*/log

@@ -21,6 +21,7 @@ jobs:
           - try test
           - suite NAME=simulation
           - suite NAME=tools
+          - suite NAME=demo
           - suite NAME=e2e
           - suite NAME=e2e KUBERNETES=1.33
           - suite NAME=mutants
@@ -65,6 +66,7 @@ jobs:
           path: |
             target/*/report.json
             target/cluster/*/log
+            target/demo/failure.log
             target/network/*/*.log
             target/network/*/history.jsonl
             target/ui
