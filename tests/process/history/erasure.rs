@@ -81,13 +81,13 @@ async fn erased_bytes_are_in_no_volume_and_no_object() {
     let (absent, archive) = (&mut cluster.members[2], cluster.dir.path().join("archive"));
     absent.kill();
     crate::common::copy_log(&absent.data_dir, &absent.data_dir.join("log.00000000000000a1"));
-    // A member that is killed during an upload leaves such a file.
-    let own_archive = std::fs::read_dir(&archive).unwrap().next().unwrap().unwrap().path();
-    std::fs::write(own_archive.join("slots/00000000000000000020#1"), SECRET).unwrap();
     let found = files_with(cluster.dir.path(), SECRET);
     for place in ["n0/history/", "n0/log/wal-", "n0/log/segment-", "n2/log.0", "archive/"] {
         assert!(found.iter().any(|name| name.contains(place)), "{place}: {found:#?}");
     }
+    // A member that is killed during an upload leaves such a file.
+    let own_archive = std::fs::read_dir(&archive).unwrap().next().unwrap().unwrap().path();
+    std::fs::write(own_archive.join("slots/00000000000000000020#1"), SECRET).unwrap();
 
     let erased = client.stream(&tag).erase(None).await.unwrap().last_index;
     set_retention(&cluster, json!({"purgeWithin": "1s"})).await;
