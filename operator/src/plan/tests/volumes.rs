@@ -1,9 +1,10 @@
-//! Volume expansion.
+//! Volume expansion and storage migration.
 
 use k8s_openapi::jiff::SignedDuration;
 
 use super::fixture::{Fixture, desired};
 use crate::crd::AutoGrow;
+use crate::model::observation::{StorageChange, VolumeReport};
 use crate::plan::{BlockerKind, PvcChange, Step};
 
 /// A full disk may be the reason why the quorum is lost.
@@ -132,4 +133,15 @@ fn volumes_expand_for_members_with_full_disks() {
     f.observed.pods.values_mut().for_each(|pod| pod.created = None);
     let step = f.next_plan().step;
     assert!(matches!(step, Some(Step::DeletePod { ordinal: 2, force: false, .. })), "{step:?}");
+}
+
+/// The spare is requested through the status, so a reconcile can find a migration due before there is one.
+#[test]
+fn migration_removes_no_member_before_the_spare_votes() {
+    let mut f = Fixture::formed(3);
+    f.observed.volumes = (0..3).map(|ordinal| (ordinal, VolumeReport::default())).collect();
+    f.pvc(1).storage_change = Some(StorageChange::OtherClass);
+    let plan = f.next_plan();
+    assert_eq!(plan.step, None);
+    assert_eq!(plan.blocker.map(|blocker| blocker.kind), Some(BlockerKind::MembersNotReady));
 }

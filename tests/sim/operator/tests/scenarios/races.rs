@@ -36,7 +36,10 @@ fn pvc_that_changed_since_the_plan_is_not_deleted() {
 /// Another operator created the StatefulSet with more pods. Applying the planned size would remove members.
 #[test]
 fn stateful_set_created_since_the_read_is_not_overwritten() {
-    let larger = formed(json!({ "replicas": 5 })).object(SET);
+    // As it is created. A formed cluster's has another update strategy, for which the server would reject an apply anyway.
+    let mut other = new(json!({ "replicas": 5 }));
+    other.run_until(|s| !s.object(SET).is_null());
+    let larger = other.object(SET);
     let mut s = new(json!({}));
     race(&mut s, "/statefulsets", |server| server.insert(SET, larger));
     assert_eq!(s.object(SET)["spec"]["replicas"], 5);
