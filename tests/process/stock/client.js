@@ -22,7 +22,7 @@ function append(text, done) {
 }
 
 function refused(done) {
-  const request = { entries: [{ payload: Buffer.from("never") }], condition: { fail_if: {}, after: 1_000_000 } };
+  const request = { entries: [{ payload: Buffer.from("never") }], conditions: [{ fail_if: {}, after: 1_000_000 }] };
   log.Append(request, { deadline: deadline() }, (error) => {
     const details = error?.metadata.get("grpc-status-details-bin")[0] ?? Buffer.alloc(0);
     // The reason is the first text of the ErrorInfo.

@@ -25,7 +25,7 @@ async def append(log, text):
 
 
 async def refused(log):
-    request = log_pb2.AppendRequest(entries=[{"payload": b"never"}], condition={"fail_if": {}, "after": 1_000_000})
+    request = log_pb2.AppendRequest(entries=[{"payload": b"never"}], conditions=[{"fail_if": {}, "after": 1_000_000}])
     try:
         await log.Append(request, timeout=30)
         say("appended")

@@ -48,7 +48,7 @@ func refused(log synod.LogClient) {
 	condition := &synod.Condition{FailIf: &synod.Query{}, After: 1_000_000}
 	ctx, cancel := call()
 	defer cancel()
-	_, err := log.Append(ctx, &synod.AppendRequest{Entries: []*synod.NewEntry{{Payload: []byte("never")}}, Condition: condition})
+	_, err := log.Append(ctx, &synod.AppendRequest{Entries: []*synod.NewEntry{{Payload: []byte("never")}}, Conditions: []*synod.Condition{condition}})
 	told, _ := status.FromError(err)
 	reason := ""
 	for _, detail := range told.Details() {

@@ -47,7 +47,7 @@ public final class Client {
   private static void refused(LogGrpc.LogBlockingStub log) throws Exception {
     AppendRequest request = AppendRequest.newBuilder()
         .addEntries(NewEntry.newBuilder().setPayload(ByteString.copyFromUtf8("never")))
-        .setCondition(Condition.newBuilder().setFailIf(Query.getDefaultInstance()).setAfter(1_000_000)).build();
+        .addConditions(Condition.newBuilder().setFailIf(Query.getDefaultInstance()).setAfter(1_000_000)).build();
     try {
       log.withDeadlineAfter(30, TimeUnit.SECONDS).append(request);
       say("appended");
