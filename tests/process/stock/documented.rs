@@ -74,7 +74,7 @@ async fn go() {
 /// The code around the documented lines in a Java program.
 const JAVA: [&str; 2] = [
     "import com.google.protobuf.*;\nimport com.google.rpc.ErrorInfo;\nimport io.grpc.*;\n\
-     import io.grpc.protobuf.StatusProto;\nimport java.util.concurrent.TimeUnit;\nimport synod.v1.LogOuterClass.*;\n\n\
+     import io.grpc.protobuf.StatusProto;\nimport java.util.concurrent.TimeUnit;\nimport dev.synod.v1.*;\n\n\
      public final class Client {\npublic static void main(String[] arguments) throws Exception {\n",
     "System.exit(0);\n}\n}\n",
 ];

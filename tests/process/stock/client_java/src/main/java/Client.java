@@ -10,12 +10,12 @@ import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.util.Arrays;
 import java.util.concurrent.TimeUnit;
-import synod.v1.LogOuterClass.AppendRequest;
-import synod.v1.LogOuterClass.Condition;
-import synod.v1.LogOuterClass.IdempotencyKey;
-import synod.v1.LogOuterClass.NewEntry;
-import synod.v1.LogOuterClass.Query;
-import synod.v1.LogOuterClass.SubscribeRequest;
+import dev.synod.v1.AppendRequest;
+import dev.synod.v1.Condition;
+import dev.synod.v1.IdempotencyKey;
+import dev.synod.v1.NewEntry;
+import dev.synod.v1.Query;
+import dev.synod.v1.SubscribeRequest;
 
 /** A client as the grpc-java documentation shows it, with its default options: commands on stdin, answers on stdout. */
 public final class Client {

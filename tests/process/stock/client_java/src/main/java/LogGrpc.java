@@ -7,10 +7,10 @@ import io.grpc.stub.AbstractBlockingStub;
 import io.grpc.stub.ClientCalls;
 import java.util.Iterator;
 import com.google.protobuf.Message;
-import synod.v1.LogOuterClass.AppendRequest;
-import synod.v1.LogOuterClass.AppendResponse;
-import synod.v1.LogOuterClass.SubscribeRequest;
-import synod.v1.LogOuterClass.SubscribeResponse;
+import dev.synod.v1.AppendRequest;
+import dev.synod.v1.AppendResponse;
+import dev.synod.v1.SubscribeRequest;
+import dev.synod.v1.SubscribeResponse;
 
 /** What grpc-java's generator makes of the two methods: its program is not to be had from every registry. */
 final class LogGrpc {
