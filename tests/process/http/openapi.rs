@@ -208,9 +208,9 @@ async fn the_documented_commands_work() {
         }
         count += 1;
     }
-    assert_eq!(count, 35);
+    assert_eq!(count, 38);
     // Not the tail: a redaction marker follows the erasure.
-    assert_eq!(curl_ok(socket, "/v1/entries?reverse=true", &[]).await["entries"][0]["index"], 9);
+    assert_eq!(curl_ok(socket, "/v1/entries?reverse=true", &[]).await["entries"][0]["index"], 10);
     assert_eq!(curl_ok(socket, "/v1/queues/welcome", &[]).await["queue"]["acknowledged"], 1);
 }
 
