@@ -8,5 +8,5 @@ services:
     tmpfs: ['/data:mode=1777']
     ports: ['127.0.0.1:7403:7403']
     healthcheck:
-      test: [CMD, synod, probe, --ready, --socket=/data/log/dev-0.sock]
+      test: [CMD, synod, wait, --timeout=0, --socket=/data/log/dev-0.sock]
       interval: 2s
