@@ -42,7 +42,8 @@ impl<'a> RemoteClients<'a> {
         self.started += 1;
         let (test, name) = (self.test, format!("clients-{}", self.started));
         let queue = format!("probes/{name}");
-        self.synod(&["queue", "create", &queue, FILTER]);
+        // Each pod's worker runs all probes, also those that other queues have finished.
+        self.synod(&["queue", "create", &queue, FILTER, "--after=0"]);
         let container = |name: &str, args: &[&str]| {
             let security = json!({ "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } });
             json!({ "name": name, "image": test.image("synod-sidecar"), "args": args, "securityContext": security })
