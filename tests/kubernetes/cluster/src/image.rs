@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 
 use serde_json::json;
@@ -155,7 +155,7 @@ impl ImageSpec {
             }
         }
         for library in shared_libraries(&programs)? {
-            content.entry(library.clone()).or_insert(Content::File(library));
+            content.entry(normalize(&library)).or_insert(Content::File(library));
         }
         let links = self.links.iter().map(|(link, target)| (link.into(), Content::Link(target.into())));
         content.extend(links);
@@ -221,6 +221,19 @@ fn shared_libraries(programs: &[PathBuf]) -> Result<Vec<PathBuf>> {
         .filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/')))
         .map(PathBuf::from)
         .collect())
+}
+
+/// Resolves each `..`, which tar rejects. `ldd` prints it for a library that is found through `$ORIGIN`, as in Python's wheels.
+fn normalize(path: &Path) -> PathBuf {
+    let mut normalized = PathBuf::new();
+    for component in path.components() {
+        if component == Component::ParentDir {
+            normalized.pop();
+        } else {
+            normalized.push(component);
+        }
+    }
+    normalized
 }
 
 fn pack(archive: &Path, files: &[(String, &[u8])]) -> Result<()> {
