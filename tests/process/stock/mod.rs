@@ -191,7 +191,7 @@ async fn go_grpcurl() {
         &program,
         &socket,
         "Append",
-        r#"{"entries": [{"payload": "aGk="}], "condition": {"fail_if": {}, "after": 1000000}}"#,
+        r#"{"entries": [{"payload": "aGk="}], "conditions": [{"fail_if": {}, "after": 1000000}]}"#,
     );
     let rejected = rejected.await.unwrap_err();
     assert!(rejected.contains("OutOfRange"), "{rejected}");
