@@ -29,8 +29,10 @@ pub(crate) fn assert_all_exist(mut program: Command) {
     let (mut checked, mut errors) = (0, Vec::new());
     for path in source_files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")) {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
-        for line in text.lines().filter(|line| line.contains(&name)) {
-            for arguments in quoted_arguments(line, &name) {
+        let is_yaml = path.extension() == Some("yaml".as_ref());
+        for line in text.lines() {
+            let command = if is_yaml { exec_form(line) } else { None };
+            for arguments in quoted_arguments(command.as_deref().unwrap_or(line), &name) {
                 checked += 1;
                 if let Some(word) = unknown_word(&program, arguments) {
                     errors.push(format!("{}: {word:?} in {name}{arguments}", path.display()));
@@ -52,6 +54,12 @@ fn source_files(path: &Path) -> Vec<PathBuf> {
     }
     let is_source = EXTENSIONS.iter().any(|extension| path.extension() == Some(extension.as_ref()));
     Vec::from_iter(is_source.then(|| path.to_owned()))
+}
+
+/// The command line of a container or a health check that is written as a list, such as `[CMD, synod, wait]`.
+fn exec_form(line: &str) -> Option<String> {
+    let (_, list) = line.split_once("[CMD, ").or_else(|| line.split_once("command: ["))?;
+    Some(list.replace([',', '"', ']'], ""))
 }
 
 /// The arguments of each call of the program `name` in a line.
