@@ -164,28 +164,67 @@ async fn only_jobs_and_dead_letters_hold_back_trimming() {
     trim_past(&client, next.entry.index).await;
 }
 
-/// Working off a queue is how the log gets trimmed, so it must not need free space.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "suite: streams"]
-async fn jobs_are_claimed_and_settled_on_a_full_disk() {
-    const RESERVE: u64 = 16 << 20;
-    let mounts = Mounts::new();
+const RESERVE: u64 = 16 << 20;
+
+async fn start_on_small_disk(mounts: &Mounts) -> Cluster {
     let cluster = Cluster::start_with(1, |member| {
         member.extra = vec![format!("--disk-reserve={RESERVE}")];
         member.data_dir = mounts.mount_tmpfs(&member.data_dir, 96);
     })
     .await;
     cluster.form().await;
+    cluster
+}
+
+/// Takes a quarter of the reserve, and waits until the member rejects appends.
+async fn fill_disk(member: &Member) -> Filler {
+    let filler = Filler::new(&member.data_dir, RESERVE * 3 / 4);
+    until("the disk is full", || async {
+        (member.metric("synod_appends_rejected_disk_full") == 1).then_some(()).ok_or(())
+    })
+    .await;
+    filler
+}
+
+/// Free space may wait for the expiry, and the expiry waits for the report. So the report must not wait for free space.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn dead_letter_is_reported_and_expires_on_a_full_disk() {
+    let mounts = Mounts::new();
+    let cluster = start_on_small_disk(&mounts).await;
+    let (member, client) = (&cluster.members[0], connect(&cluster.members[0]));
+    let options = QueueOptions {
+        dead_letter_type: Some("died".into()),
+        dead_letter_ttl: Some(Duration::from_secs(1)),
+        ..QueueOptions::default()
+    };
+    let queue = create_queue(&client, options).await;
+    add_jobs(&client, &["dead"]).await;
+    let _filler = fill_disk(member).await;
+
+    queue.dead_letter(&claim_all(&queue).await, "").await.unwrap();
+    until("the dead letter expires", || async {
+        let status = queue.get(Consistency::Linearizable).await.unwrap();
+        let counts = (status.dead_letters, status.expired_dead_letters);
+        if counts == (0, 1) { Ok(()) } else { Err(counts) }
+    })
+    .await;
+    assert_eq!(crate::common::read_all(&client).await.len(), 2, "the job and its report");
+    assert_eq!(member.metric("synod_appends_rejected_disk_full"), 1);
+}
+
+/// Working off a queue is how the log gets trimmed, so it must not need free space.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
+async fn jobs_are_claimed_and_settled_on_a_full_disk() {
+    let mounts = Mounts::new();
+    let cluster = start_on_small_disk(&mounts).await;
     let (member, client) = (&cluster.members[0], connect(&cluster.members[0]));
     let queue = create_queue(&client, QueueOptions::default()).await;
     add_jobs(&client, &["done", "retried", "dead"]).await;
     let timer = NewEntry::new("").event_type("job").delay(Duration::from_hours(1));
     client.append_entries(vec![timer; 2], AppendOptions::default()).await.unwrap();
-    let _filler = Filler::new(&member.data_dir, RESERVE * 3 / 4);
-    until("the disk is full", || async {
-        (member.metric("synod_appends_rejected_disk_full") == 1).then_some(()).ok_or(())
-    })
-    .await;
+    let _filler = fill_disk(member).await;
 
     let jobs = claim_all(&queue).await;
     assert_eq!(

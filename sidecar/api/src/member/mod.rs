@@ -370,8 +370,8 @@ impl Member {
             member.stop().await;
             return Err(error);
         }
+        let monitor = crate::service::queues::monitor(services.clients.clone(), health.queue_stats.clone());
         member.start_background_tasks(&context, services, metrics.clone());
-        let monitor = crate::service::queues::monitor(member.shared.clone(), health.queue_stats.clone());
         member.tasks.push(spawn(monitor.in_current_span()));
         member.tasks.push(spawn(crate::service::follow_up::run(member.shared.clone()).in_current_span()));
         member.tasks.push(spawn(crate::admin::grants::monitor(member.shared.clone()).in_current_span()));

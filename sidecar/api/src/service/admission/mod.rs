@@ -168,9 +168,20 @@ impl Service {
         if context.remote.is_some() && handle.summary().is_full_alone {
             return Err(failure::impaired().into());
         }
+        self.admit_on_full_disk(why, context.owner(), handle, operation, exemption)
+    }
+
+    /// Rejects an operation unless it is exempt, and its owner's budget of the reserve covers it.
+    pub(super) fn admit_on_full_disk(
+        &self,
+        why: DiskFull,
+        owner: Owner,
+        handle: &Handle,
+        operation: &Operation,
+        exemption: Option<Exemption>,
+    ) -> Result<()> {
         let is_exempt = exemption.is_some_and(|exemption| {
-            why == DiskFull::Backlog
-                || self.try_use_reserve(context, handle, exemption, disk_bytes(operation))
+            why == DiskFull::Backlog || self.try_use_reserve(owner, handle, exemption, disk_bytes(operation))
         });
         if is_exempt { Ok(()) } else { Err(failure::disk_full(why).into()) }
     }
@@ -215,13 +226,7 @@ impl Service {
         Ok(())
     }
 
-    fn try_use_reserve(
-        &self,
-        context: &RequestContext,
-        handle: &Handle,
-        exemption: Exemption,
-        bytes: u64,
-    ) -> bool {
+    fn try_use_reserve(&self, owner: Owner, handle: &Handle, exemption: Exemption, bytes: u64) -> bool {
         let space = self.shared.space();
         let (level, reserve) = (space.level(), space.reserve());
         let can_apply = match exemption {
@@ -237,7 +242,7 @@ impl Service {
         let usable = if level >= SpaceLevel::Full { reserve } else { reserve / PEER_BUDGET_DIVISOR };
         can_apply
             && space.free() >= if exemption == Exemption::Release { floor / 2 } else { floor }
-            && self.disk.budgets.lock().during(period).try_spend(exemption, context.owner(), bytes, usable)
+            && self.disk.budgets.lock().during(period).try_spend(exemption, owner, bytes, usable)
     }
 }
 

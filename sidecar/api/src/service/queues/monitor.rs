@@ -4,6 +4,7 @@
 use super::jobs::look_up;
 use super::status::QueueState;
 use super::{catch_up, deaths, operation};
+use crate::service::Service;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,11 +30,12 @@ const LARGE_COUNT: u64 = 100_000;
 pub(crate) type QueueStats = Arc<Mutex<Vec<v1::Queue>>>;
 
 /// Runs until it is aborted.
-pub(crate) async fn monitor(shared: Arc<Shared>, stats: QueueStats) {
+pub(crate) async fn monitor(service: Arc<Service>, stats: QueueStats) {
+    let shared = &service.shared;
     tokio::join!(
-        follow_grants(&shared),
-        catch_up::run(&shared),
-        deaths::report_all(&shared),
+        follow_grants(shared),
+        catch_up::run(shared),
+        deaths::report_all(&service),
         maintain_queues(shared.clone(), stats)
     );
 }
