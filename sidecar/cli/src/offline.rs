@@ -399,11 +399,14 @@ fn advice(findings: &[String]) -> String {
         return "the replicated state is inconsistent, which is a bug in Synod and may affect every member: keep all \
                 volumes, take a backup, and report it".to_owned();
     }
-    format!(
-        "{} of this disk are damaged: start the member, it fetches what others have; or remove it and give it an \
-         empty volume",
-        findings.len()
-    )
+    let damage = "this volume is damaged: start the member, which fetches what others have; or remove it and give it an empty volume";
+    advice_for_newer_data(findings).unwrap_or(damage).to_owned()
+}
+
+/// What to do if a check has found data that this version does not know. That is no reason to discard it.
+pub(crate) fn advice_for_newer_data(findings: &[String]) -> Option<&'static str> {
+    let is_newer = findings.iter().any(|finding| finding.contains("written by a newer version"));
+    is_newer.then_some("a newer version may have written this data: keep it, and check it with that version")
 }
 
 /// The last index if every value that the disk has accepted without a gap is chosen; `None` if there is no retained entry
@@ -460,4 +463,18 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
         out.write_all(b"\n")?;
     }
     Ok(out.flush()?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::advice;
+    use synod_log::encoding::DecodeError;
+
+    #[test]
+    fn fsck_does_not_advise_to_discard_the_data_of_a_newer_version() {
+        let advice_for = |error: DecodeError| advice(&[format!("slot 7: {error}")]);
+        assert!(advice_for(DecodeError::UnknownField).contains("keep it"));
+        assert!(advice_for(DecodeError::Unknown { what: "format level", found: 99 }).contains("keep it"));
+        assert!(advice_for(DecodeError::TrailingBytes { extra: 1 }).contains("empty volume"));
+    }
 }

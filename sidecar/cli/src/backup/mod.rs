@@ -134,7 +134,9 @@ async fn verify(options: ArchiveOptions) -> anyhow::Result<()> {
     if errors.is_empty() {
         Ok(())
     } else {
-        Err(AlreadyReported("the archive is incomplete or damaged".to_owned()).into())
+        let advice =
+            offline::advice_for_newer_data(&errors).unwrap_or("the archive is incomplete or damaged");
+        Err(AlreadyReported(advice.to_owned()).into())
     }
 }
 
