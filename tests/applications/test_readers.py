@@ -2,6 +2,7 @@
 
 import itertools
 import re
+import subprocess
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -401,13 +402,34 @@ class Tickets(Machine):
 @retention(maxAge="7d")
 @pytest.mark.parametrize("earlier", [0, 1])
 def test_a_replica_that_first_starts_after_a_removal_has_a_checkpoint(synod_cluster, log, earlier):
-    if earlier:
-        log.append("", type="take", tags=["desk:1"])
+    # A log with a stream reads what it removes, and so knows that no command is missing.
+    log.append("", type="take" if earlier else "opened", tags=["desk:1"])
     click = log.append("", type="click").first_index
     synod_cluster.advance_time(10 * DAY)
-    age_until(synod_cluster, lambda: len(list(log.read(retained_only=True))) == earlier)
+    age_until(synod_cluster, lambda: len(list(log.read(retained_only=True))) == 1)
     for ticket in (1, 2):
         with Replica(log, Tickets(), query=Query(types=["take"]), checkpoint_name="tickets") as replica:
             assert [checkpoint.index for checkpoint in log.checkpoints.named("tickets").list()] == [click]
             assert replica.propose("", type="take") == earlier + ticket
         synod_cluster.advance_time(10 * DAY)
+
+
+@retention(maxAge="1m")
+def test_a_replica_starts_after_an_unread_trim_once_the_loss_is_accepted(synod_cluster, log, tmp_path):
+    def start():
+        return Replica(log, Tickets(), query=Query(types=["take"]), checkpoint_name="tickets")
+
+    def admin(*arguments):
+        subprocess.run([synod_cluster.program, "admin", *arguments, "--data-dir", synod_cluster.directory / "dev-0"], check=True)
+
+    log.append("", type="click")
+    # In small steps, so that the trim comes long before a seal is due.
+    eventually(lambda: list(log.read(retained_only=True)), [], meanwhile=lambda: synod_cluster.advance_time(10))
+    with pytest.raises(CompactedError):
+        start()
+    rules = tmp_path / "retention.yaml"
+    rules.write_text("{maxAge: 1m, rules: [{types: [take], keep: forever}]}")
+    admin("retention", "set", rules, "--yes")
+    admin("accept-loss", "--type", "take")
+    with start() as replica:
+        assert replica.propose("", type="take") == 1
