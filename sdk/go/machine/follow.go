@@ -196,7 +196,8 @@ func (r *Replica[R]) restoreAndSubscribe(ctx context.Context) (*synod.Subscripti
 
 func trimmed(cause error) error {
 	return fmt.Errorf("machine: entries were removed without a checkpoint that covers them: if they were not this machine's "+
-		"commands, give the replica a query that a retention rule keeps; otherwise restore a backup, or save a checkpoint: %w", cause)
+		"commands, give the replica a query that a retention rule keeps, and run `synod admin accept-loss` for its types; "+
+		"otherwise restore a backup, or save a checkpoint: %w", cause)
 }
 
 // ensureCheckpoint saves the machine's state if the log has no checkpoint and the grant allows it, and returns

@@ -16,7 +16,8 @@ const MAX_JITTER = 2_000;
 export function unrecoverableError({ metadata }: SynodError): CompactedError {
   const message =
     "entries were removed without a checkpoint that covers them: if they were not this machine's commands, give the replica a " +
-    "query that a retention rule keeps; otherwise restore a backup, or save a checkpoint";
+    "query that a retention rule keeps, and run `synod admin accept-loss` for its types; " +
+    "otherwise restore a backup, or save a checkpoint";
   return new CompactedError({ reason: "COMPACTED", message, metadata });
 }
 

@@ -636,7 +636,8 @@ def _check_position(log: Client, position: tuple[str, int], applied_time: dateti
 def _trimmed() -> CompactedError:
     message = (
         "entries were removed without a checkpoint that covers them: if they were not this machine's commands, give the "
-        "replica a query that a retention rule keeps; otherwise restore a backup, or save a checkpoint"
+        "replica a query that a retention rule keeps, and run `synod admin accept-loss` for its types; "
+        "otherwise restore a backup, or save a checkpoint"
     )
     return CompactedError(Reason.COMPACTED, message)
 

@@ -151,8 +151,8 @@ async fn resume<M: Machine>(log: &Client, shared: &Shared<M>) -> Result<(u64, Su
             }
             Err(error) if error.reason == Reason::Compacted => {
                 let message = "entries were removed without a checkpoint that covers them: if they were not this machine's \
-                               commands, give the replica a query that a retention rule keeps; otherwise restore a backup, or \
-                               save a checkpoint";
+                               commands, give the replica a query that a retention rule keeps, and run `synod admin accept-loss` \
+                               for its types; otherwise restore a backup, or save a checkpoint";
                 return Err(RequestError { message: message.to_owned(), ..error }.into());
             }
             entries => return Ok((index, entries?)),
