@@ -317,7 +317,9 @@ fn commands_in_sentences_exist() {
             match words[..] {
                 ["make", target, ..] => assert!(makefile.contains(&format!("\n{target}:")), "{page}: {code}"),
                 ["synod", ref words @ ..] if !words.is_empty() => {
-                    let name = |word: &&&str| word.chars().all(|c| c.is_ascii_lowercase());
+                    let name = |word: &&&str| {
+                        !word.starts_with('-') && word.chars().all(|c| c.is_ascii_lowercase() || c == '-')
+                    };
                     let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
                     let help = command.args(words.iter().take_while(name)).arg("--help").output().unwrap();
                     let reported = String::from_utf8_lossy(&help.stdout);
