@@ -348,6 +348,21 @@ def test_an_unknown_option_gives_one_warning(broker, caplog):
     assert "visibility_timeout" in warning
 
 
+def test_the_native_thread_of_the_leases_does_not_log(synod_cluster, broker, caplog):
+    """With eventlet, a greenlet that waited for that thread's lock of a log handler would never continue."""
+
+    def warnings():
+        return [record for record in caplog.records if "cannot extend or settle" in record.getMessage()]
+
+    note.apply_async(["held"], connection=broker)
+    with broker.Consumer([app.amqp.queues["celery"]], on_message=lambda _: None, prefetch_count=1):
+        broker.drain_events(timeout=120)
+        synod_cluster.kill(0)
+        wait_until(warnings)
+        synod_cluster.start(0)
+    assert {record.threadName for record in warnings()} <= {"synod-claims", "MainThread"}
+
+
 def test_a_huge_message_is_not_mistaken_for_an_outage(broker):
     with pytest.raises(OperationalError, match="1 MiB"):
         note.apply_async(["x" * 6_000_000], connection=broker)

@@ -20,6 +20,8 @@ from synod.celery._leases import Action, Lease, Leases
 
 #: A claim returns as soon as there is a job. This bounds the time to stop, and to notice a new queue.
 _CLAIM_WAIT_MS = 1_000
+#: Seconds between two looks for warnings about leases, while the prefetch limit has no room.
+_WARNING_POLL = 1
 
 
 class _Claims:
@@ -121,6 +123,7 @@ class Consumer:
 
     def get(self, queue: str) -> RawMessage | None:
         """Claims a message without waiting for one."""
+        self.leases.log_warnings()
         claimed = self._claim(self._gets, [queue], 1, 0)
         return claimed[0][1] if claimed else None
 
@@ -180,8 +183,10 @@ class Consumer:
     def _run(self) -> None:
         backoff = Backoff()
         while self._error is None:
+            self.leases.log_warnings()
             with self._changed:
-                self._changed.wait_for(lambda: self._is_closed or self._room() > 0)
+                if not self._changed.wait_for(lambda: self._is_closed or self._room() > 0, _WARNING_POLL):
+                    continue
                 if self._is_closed:
                     return
                 queues, count = list(self._queues), self._room()

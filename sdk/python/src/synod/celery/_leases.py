@@ -5,7 +5,7 @@ from __future__ import annotations
 import _thread
 import sys
 import time
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable
 from contextlib import closing, suppress
 from dataclasses import dataclass
@@ -30,6 +30,8 @@ _MAX_SILENCE = 0.1
 _ACK_TIMEOUT = 1
 #: Seconds for which a channel that closes tries to send its settlements.
 _CLOSE_TIMEOUT = 30
+#: So many warnings wait for `log_warnings`. Older ones are dropped.
+_MAX_WARNINGS = 100
 
 
 def _native(name: str) -> Any:
@@ -65,7 +67,11 @@ class Lease:
 
 
 class Leases:
-    """Extends and settles leases in batches, on a native thread. A greenlet would stand still while a task blocks in C."""
+    """Extends and settles leases in batches, on a native thread. A greenlet would stand still while a task blocks in C.
+
+    That thread must not log. A log handler has a lock, and eventlet's locks cannot wake a greenlet of another thread: a
+    greenlet that logged at the same moment would wait forever.
+    """
 
     def __init__(self, http: HttpClient) -> None:
         self._http = http
@@ -79,6 +85,8 @@ class Leases:
         #: Released to wake the thread.
         self._wakeup = _native("allocate_lock")()
         self._is_closed = False
+        #: The arguments of each warning that the thread has for `log_warnings`.
+        self._warnings: deque[tuple[Any, ...]] = deque(maxlen=_MAX_WARNINGS)
         _native("start_new_thread")(self._run, ())
 
     def _wake(self) -> None:
@@ -122,11 +130,21 @@ class Leases:
             pending = [lease for lease, action in self._actions.items() if action == "ack"]
         _wait_until(lambda: not any(lease in self._actions for lease in pending), _ACK_TIMEOUT)
 
+    def log_warnings(self) -> None:
+        """Logs the warnings of the native thread on the caller's."""
+        with suppress(IndexError):
+            while True:
+                logger.warning(*self._warnings.popleft())
+
     def close(self) -> None:
         """Waits until the settlements are sent, or the log has been unavailable for too long."""
         _wait_until(lambda: not self._actions, _CLOSE_TIMEOUT)
         self._is_closed = True
         self._wake()
+        self.log_warnings()
+
+    def _warn(self, *message: Any) -> None:
+        self._warnings.append(message)
 
     def _due_batches(self) -> dict[tuple[str, Action, float], list[Lease]]:
         batches, now = defaultdict(list), time.monotonic()
@@ -148,7 +166,7 @@ class Leases:
                     # On a full disk, the log may reject extensions while it still takes claims and acknowledgements.
                     self.is_cut_off = error.reason is not Reason.DISK_FULL
                     if not has_warned:
-                        logger.warning("cannot extend or settle tasks, so they may be delivered again: %s", error)
+                        self._warn("cannot extend or settle tasks, so they may be delivered again: %s", error)
                     # A receipt outlives its lease, so it is worth trying for as long as the channel is open.
                     time.sleep(backoff.next())
                     with self._lock:
@@ -178,12 +196,10 @@ class Leases:
         except SynodError as error:
             if not is_final(error):
                 raise
-            logger.warning("the queue %s has rejected the request %s: %s", queue, action, error)
+            self._warn("the queue %s has rejected the request %s: %s", queue, action, error)
             lost = receipts
         if lost and action == "extend":
-            logger.warning(
-                "%d tasks of %s have lost their leases; those that have started may run twice", len(lost), queue
-            )
+            self._warn("%d tasks of %s have lost their leases; those that have started may run twice", len(lost), queue)
         with self._lock:
             for lease in leases:
                 if action == "extend" and lease.receipt not in lost:
