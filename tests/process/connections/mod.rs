@@ -99,12 +99,16 @@ async fn a_restarted_member_gets_in(cluster: &mut Cluster) {
         let entries = vec![member.name.clone().into()];
         member.client().append_with(entries, long_timeout()).await.unwrap();
     }
+    // An append needs no connection between two followers, so that one may come later.
     for member in &cluster.members {
-        let status = member.status().await;
-        let peers = status.peers.iter().filter(|peer| peer.member != status.member);
-        assert!(peers.clone().all(|peer| peer.connected), "{status:?}");
-        assert!(floods.iter().all(|flood| flood.opened.load(Ordering::Relaxed) > FLOOD_CONNECTIONS));
+        until("the member is connected to all peers", || async {
+            let status = member.status().await;
+            let mut peers = status.peers.iter().filter(|peer| peer.member != status.member);
+            if peers.all(|peer| peer.connected) { Ok(()) } else { Err(status.peers) }
+        })
+        .await;
     }
+    assert!(floods.iter().all(|flood| flood.opened.load(Ordering::Relaxed) > FLOOD_CONNECTIONS));
 }
 
 #[tokio::test(flavor = "multi_thread")]
