@@ -420,7 +420,8 @@ def test_a_replica_starts_after_an_unread_trim_once_the_loss_is_accepted(synod_c
         return Replica(log, Tickets(), query=Query(types=["take"]), checkpoint_name="tickets")
 
     def admin(*arguments):
-        subprocess.run([synod_cluster.program, "admin", *arguments, "--data-dir", synod_cluster.directory / "dev-0"], check=True)
+        data_dir = synod_cluster.directory / "dev-0"
+        subprocess.run([synod_cluster.program, "admin", *arguments, "--data-dir", data_dir], check=True)
 
     log.append("", type="click")
     # In small steps, so that the trim comes long before a seal is due.
