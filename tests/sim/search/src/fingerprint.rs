@@ -218,14 +218,16 @@ mod tests {
     #[test]
     fn every_masked_name_is_a_field_of_the_core() {
         let mut sources = String::new();
-        let mut paths =
-            vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../sidecar/paxos/src/node")];
+        let core = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../sidecar/paxos/src");
+        // The same masks apply to members and to the messages between them.
+        let mut paths = vec![core.join("node"), core.join("messages")];
         while let Some(path) = paths.pop() {
             match std::fs::read_dir(&path) {
                 Ok(entries) => paths.extend(entries.map(|entry| entry.unwrap().path())),
-                Err(_) => sources += &std::fs::read_to_string(path).unwrap().replace("pub(crate) ", ""),
+                Err(_) => sources += &std::fs::read_to_string(path).unwrap(),
             }
         }
+        let sources = sources.replace("pub(crate) ", "").replace("pub ", "");
         for name in
             [MASKED_FIELDS, COUNTER_FIELDS, TRACE_FIELDS, LATE_PROMISE_FIELDS, PROPOSER_FIELDS].concat()
         {
