@@ -156,7 +156,7 @@ impl User {
         manifest
     }
 
-    /// Adds, replaces or removes the rule for a type, that for the category, or both.
+    /// Adds, replaces or removes the rules for a type, for the category, and for all other streams.
     fn edited_rules(&mut self) -> Vec<Value> {
         let for_types = json!([
             null,
@@ -172,12 +172,21 @@ impl User {
             { "category": "c", "maxIdle": "30d" },
             { "category": "c", "keepLast": 1 },
             { "category": "c", "keepLast": 5 },
+            { "category": "c", "truncate": true },
         ]);
         let mut rules = items(&self.manifest["retention"]["rules"]).to_vec();
         for (selector, choices) in [("types", for_types), ("category", for_category)] {
             if self.random.chance(700) {
                 rules.retain(|rule| rule[selector].is_null());
                 rules.extend(Some(self.choose(&choices)).filter(Value::is_object));
+            }
+        }
+        if self.random.chance(400) {
+            let truncate_others = json!({ "truncate": true });
+            if rules.contains(&truncate_others) {
+                rules.retain(|rule| *rule != truncate_others);
+            } else {
+                rules.push(truncate_others);
             }
         }
         rules

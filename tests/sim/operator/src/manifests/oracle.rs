@@ -57,9 +57,16 @@ fn parse_limit(limit: &Value) -> u64 {
 fn limits_in_stream(retention: &Value, kind: &str, depth: u64, is_idle: bool) -> [u64; 2] {
     let rules = items(&retention["rules"]);
     let for_type = rules.iter().find(|rule| rule["types"][0] == kind);
-    let Some(rule) = rules.iter().find(|rule| rule["category"].is_string()) else {
-        return ["maxAge", "maxEntries"].map(|limit| parse_limit(&for_type.unwrap_or(retention)[limit]));
+    let for_category = rules.iter().find(|rule| rule["category"].is_string());
+    let for_other_streams = rules.iter().find(|rule| rule["truncate"] == true);
+    let limits_of = |rule: &Value| ["maxAge", "maxEntries"].map(|limit| parse_limit(&rule[limit]));
+    let Some(rule) = for_category.or(for_other_streams) else {
+        // The default retention spares a stream that has no rule.
+        return for_type.map_or([u64::MAX; 2], limits_of);
     };
+    if rule["truncate"] == true {
+        return limits_of(for_type.unwrap_or(retention));
+    }
     if let Some(count) = rule["keepLast"].as_u64() {
         return [if depth <= count { u64::MAX } else { 0 }; 2];
     }
@@ -120,6 +127,7 @@ fn spec_in_force(world: &World, log: &Log) -> Value {
             "maxAge": rule.max_age_ms.map(seconds),
             "maxIdle": rule.max_idle_ms.map(seconds),
             "keepLast": rule.keep_last,
+            "truncate": rule.truncate,
         })
     });
     let schedules =
