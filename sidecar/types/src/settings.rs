@@ -221,6 +221,8 @@ impl Settings {
     pub const MIN_FORMAT_LEVEL: u32 = 11;
     /// The level of 0.5.0, from which a queue may have a `dead_letter_ttl`.
     pub const DEAD_LETTER_TTL_LEVEL: u32 = 12;
+    /// The level from which a queue ignores the timers of an abandoned file that a request in flight still carries.
+    pub const LOST_TIMERS_LEVEL: u32 = 12;
     /// A level that stands for that of the next version in tests of upgrades (docs: design/compatibility.md, "The test level").
     pub const TEST_FORMAT_LEVEL: u32 = Settings::FORMAT_LEVEL + 1;
     /// The highest format level that this build can decode. Only a build with debug assertions has the test level.

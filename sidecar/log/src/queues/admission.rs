@@ -27,6 +27,8 @@ use core::ops::Bound;
 pub(crate) struct LogEnd<'a> {
     /// See [`SystemState::due_end`](crate::state_machine::SystemState::due_end).
     pub(crate) end: Cursor,
+    /// See [`SystemState::jobs_gone_through`](crate::state_machine::SystemState::jobs_gone_through).
+    pub(crate) gone_through: Index,
     pub(crate) conflicts: &'a ConflictWindow,
     pub(crate) hasher: TermHasher,
 }
@@ -123,7 +125,7 @@ impl Queue {
             };
             jobs.next();
             self.scanned = self.scanned.with(job.position());
-            if is_withdrawn {
+            if is_withdrawn || job.index <= log.gone_through {
                 continue;
             }
             match job.group {
@@ -178,7 +180,7 @@ impl Queue {
                 break;
             };
             jobs.next();
-            if !is_withdrawn {
+            if !is_withdrawn && job.index > log.gone_through {
                 self.add_record(job.index, Job::new(job));
                 // The count is an estimate: the deletion of a stream can move jobs from one group to another.
                 backlog.jobs = backlog.jobs.saturating_sub(1);

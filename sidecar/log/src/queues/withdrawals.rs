@@ -72,7 +72,7 @@ impl SystemState {
         for job in withdrawal.pending.iter().filter(|job| queue.is_pending(job)) {
             let is_withdrawn = queue.is_withdrawn(job.index, withdrawal.checked, &self.conflicts)?;
             inject!(WithdrawnTwice, is_withdrawn = false);
-            if !is_withdrawn {
+            if !is_withdrawn && job.index > self.jobs_gone_through() {
                 pending.push(*job);
             }
         }

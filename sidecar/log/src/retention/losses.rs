@@ -2,6 +2,7 @@
 
 use crate::history::{AcceptedLoss, Range};
 use crate::queues::Queue;
+use crate::settings::Settings;
 use crate::state_machine::SystemState;
 use crate::types::Index;
 use alloc::sync::Arc;
@@ -33,6 +34,17 @@ impl SystemState {
     pub fn may_have_lost_jobs(&self, queue: &Queue) -> bool {
         let gaps = &self.history.removals.gaps;
         queue.filter.start() < gaps.unaccepted_loss && !gaps.spared_queues.contains(&queue.generation())
+    }
+
+    /// The index up to which apply ignores the jobs that a request carries, because the log has no entries there.
+    ///
+    /// A member may have found a timer just before its file was abandoned. No cursor has passed it, because timers are scanned by
+    /// their due times. With a record for it, a grant's queue would seem to have exceeded its hold limit, and would stop.
+    pub(crate) fn jobs_gone_through(&self) -> Index {
+        if self.settings.format_level < Settings::LOST_TIMERS_LEVEL {
+            return Index(0);
+        }
+        self.history.manifest.min_reader_position()
     }
 
     pub(crate) fn accept_loss(&mut self, loss: &AcceptedLoss) {

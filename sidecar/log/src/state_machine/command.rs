@@ -355,7 +355,8 @@ impl Operation {
                 state.schedules.apply(*operation, &state.context(share), state.due_clock)
             }
             Operation::Queue(operation) => {
-                let log = LogEnd { hasher: state.hasher, end: state.due_end(), conflicts: &state.conflicts };
+                let (end, gone_through) = (state.due_end(), state.jobs_gone_through());
+                let log = LogEnd { hasher: state.hasher, end, gone_through, conflicts: &state.conflicts };
                 state.queues.apply(*operation, &state.context(share), log).map(Reply::Queue)
             }
         }

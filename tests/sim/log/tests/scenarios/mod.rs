@@ -22,7 +22,8 @@ use synod_log::value::{
     Operation, SystemEntryKind, Value,
 };
 use synod_log::{
-    ApplyError, Ballot, ClusterId, Genesis, Index, Instant, MemberId, Reply, RequestId, SystemState, Time,
+    ApplyError, Ballot, ClusterId, Genesis, Index, Instant, MemberId, Reply, RequestId, Settings,
+    SystemState, Time,
 };
 use synod_sim::files::{Files, LogView, Segment, TaskStorage};
 use synod_sim::maintenance::{HistoryWorker, deletion_step, expiry_step, ticks};
@@ -42,9 +43,14 @@ struct Log {
 
 impl Log {
     fn new() -> Log {
+        Log::at_level(Settings::FORMAT_LEVEL)
+    }
+
+    fn at_level(format_level: u32) -> Log {
         crate::mutant_switch::enable();
         let mut genesis = Genesis::new(ClusterId([1; 16]), [(BALLOT.member, "m1".to_owned())].into());
         genesis.settings.retention.entries = Some(2);
+        genesis.settings.format_level = format_level;
         let (slots, files, worker) = Default::default();
         let mut log = Log { state: SystemState::new(&genesis), slots, files, worker, now: START };
         log.choose(&Value::LeaderStart { ballot: BALLOT, key: TERM_KEY });

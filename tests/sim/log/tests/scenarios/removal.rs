@@ -2,6 +2,7 @@
 
 use super::*;
 use synod_log::query::{TermHash, TermQuery};
+use synod_log::queues::{Cursor, Segment};
 use synod_log::reads::{Feed, Reset, ResumeToken, Snapshot, StateFilter};
 use synod_log::retention::Footprint;
 
@@ -246,6 +247,38 @@ fn a_lost_file_is_an_error_whatever_the_rules() {
     )
     .unwrap();
     assert!(log.apply(first).is_ok() && !log.state.may_have_lost_jobs(queue(&log)));
+}
+
+/// Prepares a request for a due timer, abandons the timer's file, and then applies the request. Returns whether the queue needs the
+/// lost entry.
+fn needs_lost_timer(format_level: u32, prepare: fn(&Log) -> Operation) -> bool {
+    let mut log = Log::at_level(format_level);
+    log.on_queue(create_queue()).unwrap();
+    log.advance_clock(HOUR);
+    log.append(entry("job").with_due(Due::At(Time(log.now.0 + 1_000_000))));
+    log.advance_clock(HOUR);
+    let request = prepare(&log);
+    log.seal();
+    log.apply(HistoryOperation::Abandon(log.state.history().manifest.files[0].range()).into()).unwrap();
+    log.apply(request).unwrap();
+    queue(&log).trim_limit() < Index(1)
+}
+
+#[test]
+fn a_request_in_flight_does_not_bring_back_a_lost_timer() {
+    let claim: fn(&Log) -> Operation = |log| {
+        let (through, matches) = (log.state.due_end(), vec![job_at(log, 1)]);
+        let main = Segment { after: Cursor::default(), through, checked: Index(1), matches };
+        let scan = Scan { queue: queue(log).id, main, groups: Default::default() };
+        let action = QueueAction::Claim { max: 1, scan, worker: String::new(), id: None };
+        Operation::Queue(Box::new(QueueOperation { name: "jobs".into(), action }))
+    };
+    let retry: fn(&Log) -> Operation = |log| withdraw_last(log, JobAction::RetryNow);
+    for prepare in [claim, retry] {
+        assert!(!needs_lost_timer(Settings::LOST_TIMERS_LEVEL, prepare));
+        // Until the level is raised, a member must reach the same state as one of 0.4.0.
+        assert!(needs_lost_timer(Settings::MIN_FORMAT_LEVEL, prepare));
+    }
 }
 
 #[test]
