@@ -30,6 +30,8 @@ impl Node {
             Input::Persisted(completed) => self.handle_persisted(now, completed),
             Input::ViewRecords { view, records, end } => self.handle_view_records(now, view, records, end),
             Input::Damaged(slot) => self.handle_damaged(slot),
+            // A member that has stopped ignores its peers, so it cannot fetch a copy.
+            Input::DamagedSnapshot(_) if self.has_stopped() => {}
             Input::DamagedSnapshot(slot) => self.snapshots.handle_damaged(&mut self.shared, now, slot),
             Input::SnapshotRead { slot, state } => {
                 self.snapshots.handle_read(&mut self.shared, &mut self.rate_limiter, now, slot, state);

@@ -3,10 +3,11 @@
 use super::snapshots::{append_entries, lab_with_retention, run_heartbeat};
 use crate::common::lab::{Lab, inject, m};
 use bytes::Bytes;
+use synod_log::membership::Change;
 use synod_log::value::{ConsumerOperation, Operation};
 use synod_paxos::messages::{SnapshotChunk, SnapshotRequest};
 use synod_paxos::status::MemberState;
-use synod_paxos::{Input, Message, Notice, Output, Slot};
+use synod_paxos::{AdminCommand, Input, Message, Notice, Output, Slot};
 
 /// docs: design/storage.md, "The scrubber": a snapshot that is found damaged is rewritten from memory.
 #[test]
@@ -47,6 +48,20 @@ fn a_damaged_snapshot_that_is_not_served_heals_from_a_peer() {
     lab.input(2, Input::DamagedSnapshot(last));
     lab.settle();
     assert_eq!(lab.member(2).disk.snapshots.get(&last), whole.as_ref());
+}
+
+#[test]
+fn a_removed_member_requests_no_snapshot() {
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..40, None);
+    let cluster = lab.status(1).cluster.unwrap();
+    let change = Change::Remove { member: m(3) };
+    lab.admin(1, AdminCommand::Change { cluster, expected_version: 1, operation: [1; 16], change });
+    (0..100).for_each(|_| run_heartbeat(&mut lab, None));
+    assert_eq!(lab.status(3).state, MemberState::Removed);
+    let last = *lab.member(3).disk.snapshots.keys().next_back().unwrap();
+    lab.input(3, Input::DamagedSnapshot(last));
+    assert!(!lab.messages.iter().any(|incoming| matches!(incoming.message, Message::SnapshotRequest(_))));
 }
 
 /// A peer that responds with other bytes is not asked more often than a silent one. In the end the
