@@ -33,7 +33,9 @@ fn start_registry(test: &Test) -> (Registry, String) {
     for node in test.local().nodes() {
         let folder = node.state.join("registries").join(&address);
         fs::create_dir_all(&folder).unwrap();
-        fs::write(folder.join("hosts.toml"), format!("server = \"http://{address}\"\n")).unwrap();
+        // containerd 1.6 ignores a file without a table `host`.
+        let hosts = format!("server = \"http://{address}\"\n[host.\"http://{address}\"]\n");
+        fs::write(folder.join("hosts.toml"), hosts).unwrap();
     }
     (registry, address)
 }
