@@ -51,14 +51,15 @@ impl Queue {
         self.jobs.backlogs().get(&job.group?).copied().filter(|backlog| backlog.contains(job.position()))
     }
 
-    /// Whether a marker after `checked` withdraws the job. Fails if the conflict window no longer reaches back that far.
+    /// Whether the job is gone from the log, or a marker after `checked` withdraws it. Fails if the conflict window no longer
+    /// reaches back that far.
     pub(crate) fn is_withdrawn(
         &self,
         job: Index,
         checked: Index,
-        conflicts: &ConflictWindow,
+        log: LogEnd<'_>,
     ) -> Result<bool, Undecided> {
-        if self.is_cancelled_before_replay(job) {
+        if job <= log.gone_through || self.is_cancelled_before_replay(job) {
             return Ok(true);
         }
         // A marker always comes after its job.
@@ -66,7 +67,7 @@ impl Queue {
             return Ok(false);
         }
         inject!(LateMarkerIgnored, return Ok(false));
-        conflicts.search(checked)?.contains(TermHash::withdrawn(self.id, job))
+        log.conflicts.search(checked)?.contains(TermHash::withdrawn(self.id, job))
     }
 
     /// The turn of a job that becomes ready in this group.
@@ -120,12 +121,12 @@ impl Queue {
             && let Some(&job) = jobs.peek()
         {
             // If that cannot be decided, a later claim brings the job again, with a newer check.
-            let Ok(is_withdrawn) = self.is_withdrawn(job.index, segment.checked, log.conflicts) else {
+            let Ok(is_withdrawn) = self.is_withdrawn(job.index, segment.checked, log) else {
                 break;
             };
             jobs.next();
             self.scanned = self.scanned.with(job.position());
-            if is_withdrawn || job.index <= log.gone_through {
+            if is_withdrawn {
                 continue;
             }
             match job.group {
@@ -176,11 +177,11 @@ impl Queue {
         while has_room(self)
             && let Some(&job) = jobs.peek()
         {
-            let Ok(is_withdrawn) = self.is_withdrawn(job.index, segment.checked, log.conflicts) else {
+            let Ok(is_withdrawn) = self.is_withdrawn(job.index, segment.checked, log) else {
                 break;
             };
             jobs.next();
-            if !is_withdrawn && job.index > log.gone_through {
+            if !is_withdrawn {
                 self.add_record(job.index, Job::new(job));
                 // The count is an estimate: the deletion of a stream can move jobs from one group to another.
                 backlog.jobs = backlog.jobs.saturating_sub(1);

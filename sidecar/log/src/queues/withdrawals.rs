@@ -1,6 +1,7 @@
 //! Cancels or expedites jobs as part of an append, whose first entry is the marker for those without a record (docs:
 //! design/protocol.md, "Operations on jobs").
 
+use super::admission::LogEnd;
 use super::command::{JobAction, QueueAction, QueueOperation, Withdrawal};
 use super::filter::Match;
 use crate::appends::Append;
@@ -68,11 +69,13 @@ impl SystemState {
         if (queue.id, queue.last_seek) != (withdrawal.id, withdrawal.last_seek) {
             return Err(ApplyError::Recheck);
         }
+        let (end, gone_through) = (self.due_end(), self.jobs_gone_through());
+        let log = LogEnd { hasher: self.hasher, end, gone_through, conflicts: &self.conflicts };
         let mut pending = Vec::new();
         for job in withdrawal.pending.iter().filter(|job| queue.is_pending(job)) {
-            let is_withdrawn = queue.is_withdrawn(job.index, withdrawal.checked, &self.conflicts)?;
+            let is_withdrawn = queue.is_withdrawn(job.index, withdrawal.checked, log)?;
             inject!(WithdrawnTwice, is_withdrawn = false);
-            if !is_withdrawn && job.index > self.jobs_gone_through() {
+            if !is_withdrawn {
                 pending.push(*job);
             }
         }
