@@ -274,7 +274,8 @@ impl Node {
         self.lifecycle == MemberState::Active && !self.halted
     }
 
-    /// Whether this process has left the protocol for good.
+    /// Whether this process has left the protocol for good. A read or write that was in flight may still cause a message, which is
+    /// harmless: a peer cannot tell it from one that the network has delayed.
     fn has_stopped(&self) -> bool {
         matches!(self.lifecycle, MemberState::Quarantined(_) | MemberState::Halted(_) | MemberState::Removed)
     }

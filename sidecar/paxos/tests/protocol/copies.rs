@@ -6,7 +6,7 @@ use std::time::Duration;
 use synod_log::membership::Change;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::storage::counter_after_lost_tail;
-use synod_paxos::{AdminCommand, DurableState, Input, Node, Output};
+use synod_paxos::{AdminCommand, DurableState, Input, Node, Output, Rejection};
 
 fn is_quarantined(lab: &mut Lab, n: u64) -> bool {
     matches!(lab.status(n).state, MemberState::Quarantined(_))
@@ -67,6 +67,25 @@ fn an_old_copy_is_quarantined_by_a_follower_after_three_heartbeats() {
     [2, 3].into_iter().for_each(|n| lab.restart(n));
     lab.run_for(Duration::from_secs(5));
     assert!(is_quarantined(&mut lab, 2));
+}
+
+/// A member can be quarantined before it has the genesis, so `Initialize` is not a mere repetition for it.
+#[test]
+fn initialize_does_not_end_a_quarantine() {
+    let mut lab = Lab::with_leader(3);
+    lab.run_heartbeat_intervals(10);
+    let genesis = lab.member(2).disk.genesis.clone().unwrap();
+    // Its volume is wiped, but it keeps its id.
+    lab.start(DurableState::empty(m(2)));
+    lab.admin(2, AdminCommand::Join { cluster: CLUSTER, digest: genesis.digest() });
+    lab.connect(2);
+    lab.settle();
+    assert!(is_quarantined(&mut lab, 2) && lab.member(2).disk.genesis.is_none());
+
+    lab.member(2).outputs.clear();
+    lab.admin(2, AdminCommand::Initialize(genesis));
+    assert!(is_quarantined(&mut lab, 2));
+    assert!(matches!(lab.admin_response(2), Err(Rejection::NotActive(MemberState::Quarantined(_)))));
 }
 
 #[test]

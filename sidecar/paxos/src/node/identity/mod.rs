@@ -167,6 +167,10 @@ impl Node {
         if self.joined.is_some_and(|joined| joined != (genesis.cluster, digest)) {
             return Err(Rejection::OtherGenesis);
         }
+        // A member that has joined can be quarantined before it has the genesis. It must not begin to join again.
+        if self.has_stopped() {
+            return Err(Rejection::NotActive(self.lifecycle.clone()));
+        }
         self.adopt_genesis(genesis);
         self.handshake.restart_wait(self.clock);
         self.begin_joining();
