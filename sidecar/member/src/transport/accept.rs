@@ -46,8 +46,10 @@ impl PeerService {
         duplicate::check(&self.context, own.member, &greeting).await?;
         caller.admit().map_err(|error| Status::resource_exhausted(error.to_string()))?;
         let (response, responses) = mpsc::channel(1);
+        let own_greeting = self.context.greeting(&own);
+        let greeted_as_quarantined = own_greeting.quarantined;
         // The channel has capacity for one.
-        drop(response.try_send(Ok(self.context.greeting(&own))));
+        drop(response.try_send(Ok(own_greeting)));
         if member != own.member {
             // The channel may have no receiver; then every address is being dialled already.
             drop(
@@ -55,7 +57,14 @@ impl PeerService {
                     .contacts
                     .send(Contact { member, addresses: peer_addresses(greeting.address, remote) }),
             );
-            spawn(receive(self.context.clone(), own.member, member, frames, response));
+            spawn(receive(
+                self.context.clone(),
+                own.member,
+                member,
+                greeted_as_quarantined,
+                frames,
+                response,
+            ));
         }
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }
@@ -77,17 +86,19 @@ async fn receive(
     context: Context,
     own: MemberId,
     peer: MemberId,
+    greeted_as_quarantined: bool,
     mut frames: Streaming<PeerFrame>,
     response: mpsc::Sender<Result<Greeting, Status>>,
 ) {
     let identity = context.identity();
-    // The peer then greets this member again, and drops the connection if this is a stray copy.
+    // The stream ends if its greeting is no longer true, which may be the case already. The peer then greets this member
+    // again, and drops the connection if this is a stray copy.
     let mut quarantined = std::pin::pin!(context.wait_until_quarantined());
     loop {
         let frame = tokio::select! {
             frame = frames.message() => frame,
             () = response.closed() => return,
-            () = &mut quarantined => return,
+            () = &mut quarantined, if !greeted_as_quarantined => return,
             () = context.shared.closed() => return,
         };
         let Ok(Some(frame)) = frame else { return };

@@ -213,13 +213,13 @@ impl Context {
         matches!(self.handle().summary().state, MemberState::Quarantined(_))
     }
 
-    /// Resolves when this member becomes quarantined; never if it already is.
+    /// Resolves once this member is quarantined.
     async fn wait_until_quarantined(&self) {
         let mut summary = self.handle().watch_summary();
         let is_quarantined = |summary: &crate::replica::driver::StatusSummary| {
             matches!(summary.state, MemberState::Quarantined(_))
         };
-        if self.is_quarantined() || summary.wait_for(is_quarantined).await.is_err() {
+        if summary.wait_for(is_quarantined).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
