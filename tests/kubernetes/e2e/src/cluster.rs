@@ -107,7 +107,9 @@ impl TestCluster {
         let image = image.ok_or_else(|| Error::Invalid(format!("no image is named {name}")))?;
         match self {
             TestCluster::Local(_) => Ok(image.reference),
-            TestCluster::External { .. } if name == "journal" => self.load_image(&pack_journal_with_shell()?),
+            TestCluster::External { .. } if name == "journal" => {
+                self.load_image(&pack_journal_with_shell(name)?)
+            }
             TestCluster::External { .. } => self.load_image(&image),
         }
     }
@@ -143,12 +145,12 @@ fn push(image: &Image, registry: &str) -> Result<String> {
     Ok(reference)
 }
 
-/// The image `journal` with the shell that [`TestCluster::exec`] needs on an external cluster.
-fn pack_journal_with_shell() -> Result<Image> {
+/// An image of the program `journal`, with the shell that [`TestCluster::exec`] needs on an external cluster.
+pub(crate) fn pack_journal_with_shell(name: &str) -> Result<Image> {
     let _lock = lock_images();
     let journal = images::program_path(&root(), "journal", Profile::Dev);
     let spec = ImageSpec {
-        name: "journal".into(),
+        name: name.into(),
         files: vec![(journal, "/bin/journal".into()), ("/bin/sh".into(), "/bin/sh".into())],
         entrypoint: vec!["/bin/journal".into()],
         user: images::USER.into(),

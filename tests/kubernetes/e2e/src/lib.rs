@@ -198,6 +198,9 @@ impl Test {
     /// # Panics
     /// If the program is not built, or a node rejects the image.
     pub fn load_next_version_image(&self, program: &'static str, image: &'static str) -> String {
+        if program == "journal" && matches!(self.cluster, TestCluster::External { .. }) {
+            return self.cluster.load_image(&cluster::pack_journal_with_shell(image).or_panic()).or_panic();
+        }
         let product = ProjectImage { bin: program, image };
         let folder = root().join("target/e2e/images");
         let list = images::pack(&root(), &[product], Profile::Dev, &folder).or_panic();
