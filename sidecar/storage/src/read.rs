@@ -281,6 +281,11 @@ impl LogReader {
         LogReader { layout, recent, mover }
     }
 
+    /// Bytes of values that are in the WAL, and will still take space in a segment. Does not block.
+    pub fn unmoved_bytes(&self) -> usize {
+        self.recent.value_bytes()
+    }
+
     /// The data directory.
     pub fn data_dir(&self) -> std::path::PathBuf {
         layout(&self.layout).files.path().to_owned()

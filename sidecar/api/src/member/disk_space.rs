@@ -155,8 +155,8 @@ pub(super) async fn watch(shared: Arc<Shared>) {
             (identity.member, identity.incarnation)
         };
         let current = Some((core, volume.level, volume.size, full_peers.clone()));
-        if current != reported {
-            handle.space(volume, full_peers);
+        if current != reported || volume.level != SpaceLevel::Plenty {
+            handle.space(volume, space.reserve(), full_peers);
             reported = current;
         }
         let mut summary = handle.watch_summary();

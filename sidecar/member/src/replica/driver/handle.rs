@@ -75,7 +75,11 @@ pub(crate) enum Command {
     Cancel(RequestId),
     Damaged(Slot),
     DamagedSnapshot(Slot),
-    Space(Volume, BTreeSet<MemberId>),
+    Space {
+        measured: Volume,
+        reserve: u64,
+        full_peers: BTreeSet<MemberId>,
+    },
     Status(oneshot::Sender<StatusReport>),
     History(oneshot::Sender<ClusterHistory>),
     ApplicationState(oneshot::Sender<ApplicationState>),
@@ -579,9 +583,10 @@ impl Handle {
         self.0.cache.watch()
     }
 
-    /// Reports this member's volume, and the peers whose disks are too full for appends.
-    pub fn space(&self, volume: Volume, full_peers: BTreeSet<MemberId>) {
-        self.send_command(Command::Space(volume, full_peers));
+    /// Reports this member's volume, its reserve in bytes, and the peers whose disks are too full for appends. Unless space is
+    /// plenty, every measurement must be reported, because it replaces an estimate that only falls.
+    pub fn space(&self, measured: Volume, reserve: u64, full_peers: BTreeSet<MemberId>) {
+        self.send_command(Command::Space { measured, reserve, full_peers });
     }
 
     /// Ends the driver; pending requests fail with [`RequestError::Stopping`].

@@ -21,6 +21,7 @@ mod queue_watches;
 mod reports;
 mod responses;
 mod slot_reads;
+mod space;
 mod warnings;
 
 pub use crate::replica::entry_cache::{EntryCache, Position};
@@ -55,6 +56,7 @@ use std::sync::{Arc, mpsc as blocking};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use synod_net::runtime::clock;
+use synod_paxos::status::Role;
 use synod_paxos::{
     Applied, DurableState, Incoming, Input, Instant, MemberId, Node, Notice, Output, Rejection, RequestId,
     SessionId, Slot, Write, WriteBatch,
@@ -181,6 +183,7 @@ pub struct Driver {
     entry_clock: clock::EntryClock,
     /// Whether the newest entry's time was ahead of this member's clock at the last check.
     time_is_ahead: bool,
+    space: space::SpaceEstimate,
     stopping: bool,
 }
 
@@ -266,6 +269,7 @@ impl Driver {
             threads: vec![writer_thread, view_thread],
             entry_clock: clock::EntryClock::new(clock::system_time(), clock::now()),
             time_is_ahead: false,
+            space: space::SpaceEstimate::default(),
             stopping: false,
         };
         Ok((driver, handle))
@@ -315,7 +319,7 @@ impl Driver {
                     Some(command) => self.handle_command(command)?,
                     None => return Ok(()),
                 },
-                Some((message, _)) = self.messages.recv() => self.handle(Input::Message(message)),
+                Some((message, _)) = self.messages.recv() => self.handle_message(message),
                 () = &mut timer => armed_for = None,
             }
             for _ in 0..MAX_INPUTS {
@@ -357,6 +361,25 @@ impl Driver {
     fn handle(&mut self, input: Input) {
         let now = self.read_clocks();
         self.node.handle(now, input);
+    }
+
+    /// Passes a peer's message to the core, and counts what the core stores of it against the free space.
+    fn handle_message(&mut self, message: Incoming) {
+        let before = self.node.unwritten_bytes();
+        self.handle(Input::Message(message));
+        let accepted = self.node.unwritten_bytes().saturating_sub(before);
+        if let Some(volume) = self.space.note_accepted(accepted as u64) {
+            self.handle(Input::Volume(volume));
+        }
+    }
+
+    /// Bytes of values that are not yet in a segment. Those of a leader do not count: admission control has limited them, and its
+    /// workers may use the first half of the reserve.
+    fn pending_bytes_of_peers(&self) -> u64 {
+        if self.node.role() == Role::Leader {
+            return 0;
+        }
+        (self.node.unwritten_bytes() + self.reader.unmoved_bytes()) as u64
     }
 
     /// Passes a client's operations with consecutive ids to the resolver. Those that need not wait go to the core together.
@@ -418,7 +441,7 @@ impl Driver {
     fn take_messages(&mut self) {
         for _ in 0..MAX_INPUTS {
             let Ok((message, _)) = self.messages.try_recv() else { break };
-            self.handle(Input::Message(message));
+            self.handle_message(message);
         }
     }
 
@@ -452,8 +475,9 @@ impl Driver {
             Command::Cancel(request) => self.cancel(request),
             Command::Damaged(slot) => self.handle(Input::Damaged(slot)),
             Command::DamagedSnapshot(slot) => self.handle(Input::DamagedSnapshot(slot)),
-            Command::Space(volume, full_peers) => {
-                self.handle(Input::Volume(volume));
+            Command::Space { measured, reserve, full_peers } => {
+                self.space = space::SpaceEstimate::new(measured, reserve, self.pending_bytes_of_peers());
+                self.handle(Input::Volume(self.space.volume()));
                 self.handle(Input::FullDisks(full_peers));
             }
             Command::Status(reply) => drop(reply.send(self.report())),
