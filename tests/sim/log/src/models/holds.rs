@@ -6,6 +6,7 @@ use crate::coverage::{Case, Coverage};
 use crate::violation::{Violation, ensure};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use synod_log::checkpoints::CheckpointOperation;
 use synod_log::grants::{GrantName, Owner};
 use synod_log::value::{GrantOperation, Operation};
 use synod_log::{Index, SystemState};
@@ -49,8 +50,14 @@ impl HoldModel {
         coverage: &mut Coverage,
     ) -> Result<(), Violation> {
         match step.accepted() {
-            Some((Operation::Consumer(_) | Operation::Checkpoint(_), _)) => {
-                let existing = positions(step.before);
+            Some((operation @ (Operation::Consumer(_) | Operation::Checkpoint(_)), _)) => {
+                let mut existing = positions(step.before);
+                // If no replica can continue from the checkpoints of a name, it belongs to whoever saves the next one.
+                if let Operation::Checkpoint(CheckpointOperation::Save { name, .. }) = operation {
+                    let saved = Reader::Checkpoint(name.clone());
+                    let last_changed = step.before.history().manifest.last_changed;
+                    existing.retain(|reader, position| *reader != saved || *position >= last_changed);
+                }
                 let created =
                     positions(step.after).into_keys().filter(|reader| !existing.contains_key(reader));
                 self.owners.extend(created.map(|reader| (reader, step.owner())));
