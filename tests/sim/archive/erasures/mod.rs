@@ -36,11 +36,19 @@ fn erase(log: &mut Log, tag: &str) {
     append(log, Entry::tombstone(tag, SystemEntryKind::Erase).unwrap());
 }
 
+/// Whether a restore has appended a tombstone for a stream whose name it did not know.
+fn has_erasure_by_digest(log: &Log) -> bool {
+    let is_nameless = |entry: &Entry| entry.tags().any(|tag| tag.starts_with("synod.digest."));
+    log.unsealed().iter().any(|(_, logged)| is_nameless(&logged.entry))
+}
+
 fn sweep(seeds: u64) -> BTreeSet<&'static str> {
-    let mut coverage = BTreeSet::new();
-    seed_range(seeds).for_each(|seed| world::simulate(seed, &mut coverage));
-    println!("{coverage:?}");
-    coverage
+    let mut reached = BTreeMap::<&str, u64>::new();
+    for case in seed_range(seeds).flat_map(world::simulate) {
+        *reached.entry(case).or_default() += 1;
+    }
+    println!("seeds that reach each case: {reached:?}");
+    reached.into_keys().collect()
 }
 
 /// As many seeds as kill the mutants.
@@ -96,6 +104,27 @@ fn erasure_of_a_purged_stream_is_repeated() {
     let mut pod = site.prepare(Mode::Copy, &log);
     pod.order.target = target;
     assert_eq!(served(&site.restore(pod, &log).unwrap().0), ["other".to_owned()].into());
+}
+
+/// The restore cannot learn the name from the tombstone either, because the successor's slots have expired.
+#[test]
+fn erasure_of_a_nameless_stream_is_repeated_by_digest() {
+    let site = Site::new(1, 0);
+    let mut former = site.first_log();
+    register(&mut former, &["user:1", "order:1"], "secret");
+    register(&mut former, &["user:2"], "other");
+    append(&mut former, Entry::tombstone("user:1", SystemEntryKind::Delete).unwrap());
+    files::purge(&mut former, &|log| site.upload(log));
+    site.upload(&former);
+    assert!(served(&former).contains("secret"));
+
+    let mut successor = site.start(site.restore(site.prepare(Mode::Force, &former), &former).unwrap());
+    erase(&mut successor, "user:1");
+    world::expire(&site, &mut successor);
+
+    let (copy, _) = site.restore(site.prepare(Mode::Copy, &former), &former).unwrap();
+    assert_eq!(served(&copy), ["other".to_owned()].into());
+    assert!(has_erasure_by_digest(&copy));
 }
 
 #[test]

@@ -22,7 +22,7 @@ impl Erased {
     }
 }
 
-struct World<'a> {
+struct World {
     random: Random,
     site: Site,
     step: u64,
@@ -33,10 +33,10 @@ struct World<'a> {
     standby: Pod,
     /// Whether any object has expired, so that a lost file may be beyond repair.
     has_expired: bool,
-    coverage: &'a mut BTreeSet<&'static str>,
+    coverage: BTreeSet<&'static str>,
 }
 
-impl World<'_> {
+impl World {
     fn serve(&mut self) {
         let user = self.random.below(USERS);
         let (tag, log) = (format!("user:{user}"), &mut self.production);
@@ -59,9 +59,7 @@ impl World<'_> {
         expected.retain(|payload| !erased.covers(payload));
         assert_eq!(served(&log), expected);
         self.coverage.extend((completion.repeated_erasures > 0).then_some("repeated erasure"));
-        let is_nameless = |entry: &Entry| entry.tags().any(|tag| tag.starts_with("synod.digest."));
-        let has_nameless = log.unsealed().iter().any(|(_, logged)| is_nameless(&logged.entry));
-        self.coverage.extend(has_nameless.then_some("erasure by digest"));
+        self.coverage.extend(has_erasure_by_digest(&log).then_some("erasure by digest"));
         (log, completion)
     }
 
@@ -180,6 +178,24 @@ impl World<'_> {
             self.coverage.insert("standby purged");
         }
     }
+
+    /// Restores a former log after its successor has erased a stream whose name neither archive has any more.
+    /// Random steps form this sequence too rarely: a hundred seeds can miss it.
+    fn erase_nameless_stream(&mut self) {
+        let user = self.random.below(USERS);
+        let tag = format!("user:{user}");
+        register(&mut self.production, &[&tag, "order:1"], &format!("{user}/{}", self.step));
+        append(&mut self.production, Entry::tombstone(&tag, SystemEntryKind::Delete).unwrap());
+        self.purge();
+        let former = self.production.clone();
+        self.promote();
+
+        self.step += 1;
+        erase(&mut self.production, &tag);
+        self.erased.0.insert(user, self.step);
+        expire(&self.site, &mut self.production);
+        self.check_restore(self.site.prepare(Mode::Copy, &former), &former, &self.erased.clone());
+    }
 }
 
 fn new_standby(site: &Site, log: &Log) -> Pod {
@@ -189,7 +205,7 @@ fn new_standby(site: &Site, log: &Log) -> Pod {
 }
 
 /// Lets all of a log's slots so far expire. Returns what it may delete of other archives.
-fn expire(site: &Site, log: &mut Log) -> Vec<(Archive, Vec<Name>)> {
+pub(super) fn expire(site: &Site, log: &mut Log) -> Vec<(Archive, Vec<Name>)> {
     files::seal(log, &|log| site.upload(log));
     for _ in 0..4 {
         log.batch(Vec::new());
@@ -201,13 +217,14 @@ fn expire(site: &Site, log: &mut Log) -> Vec<(Archive, Vec<Name>)> {
     block_on(expired_predecessors(&archive, KEEP)).unwrap()
 }
 
-pub(super) fn simulate(seed: u64, coverage: &mut BTreeSet<&'static str>) {
+/// Returns the cases that the seed reached.
+pub(super) fn simulate(seed: u64) -> BTreeSet<&'static str> {
     println!("seed {seed}");
     let site = Site::new(seed, seed % 3);
     let mut production = site.first_log();
     register(&mut production, &["user:0"], "0/0");
     let (standby, random) = (new_standby(&site, &production), Random::new(seed));
-    let (step, former, erased, has_expired) = Default::default();
+    let (step, former, erased, has_expired, coverage) = Default::default();
     let mut world = World { random, site, step, production, former, erased, standby, has_expired, coverage };
     for step in 1..=STEPS {
         world.step = step;
@@ -229,4 +246,9 @@ pub(super) fn simulate(seed: u64, coverage: &mut BTreeSet<&'static str>) {
             _ => world.serve(),
         }
     }
+    // The fixed ending counts only for its own case; the random steps must reach the others.
+    let mut coverage = std::mem::take(&mut world.coverage);
+    world.erase_nameless_stream();
+    coverage.extend(world.coverage.take("erasure by digest"));
+    coverage
 }
