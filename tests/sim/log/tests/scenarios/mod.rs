@@ -314,25 +314,6 @@ fn an_erasure_reaches_the_entries_of_a_stream_that_was_purged_before() {
     }
 }
 
-/// The rule for its type keeps the first entry, which is in an earlier file than the last one.
-#[test]
-fn keep_last_counts_only_later_entries() {
-    let mut log = Log::new();
-    let rules = vec![
-        Rule { selector: Selector::Types(vec!["kept".into()]), lifetime: Lifetime::Forever },
-        Rule { selector: Selector::Category("a".into()), lifetime: Lifetime::KeepLast(1) },
-    ];
-    log.apply(HistoryOperation::SetPolicy(Policy { rules, ..Policy::default() }).into()).unwrap();
-    for event_type in ["kept", "x"] {
-        log.append(event(event_type, "a:1"));
-        log.outgrow_retention();
-    }
-    let newest = log.state.history().manifest.files[1].range();
-    log.apply(HistoryOperation::Begin(Work::Rewrite(newest)).into()).unwrap();
-    log.outgrow_retention();
-    assert_eq!(log.stored_through(10), [1, 10]);
-}
-
 /// Leases the entry at index 1, which is in a group, and returns the append that acknowledges it.
 fn lease_first_job(log: &mut Log) -> Operation {
     log.on_queue(create_queue()).unwrap();

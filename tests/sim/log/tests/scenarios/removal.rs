@@ -349,6 +349,19 @@ fn a_loosened_rule_does_not_hide_what_a_snapshot_has_missed() {
     }
 }
 
+/// The rule for its type keeps the first entry, which is in an earlier file than the two others.
+#[test]
+fn keep_last_counts_only_later_entries() {
+    let kept = Rule { selector: Selector::Types(vec!["kept".into()]), lifetime: Lifetime::Forever };
+    let mut log = Log::with_rules(&[kept, category("a", Lifetime::KeepLast(1))]);
+    log.append(event("kept", "a:1"));
+    log.outgrow_retention();
+    log.append(event("x", "a:1"));
+    log.append(event("x", "a:1"));
+    log.outgrow_retention();
+    assert_eq!(log.stored_through(11), [1, 11]);
+}
+
 #[test]
 fn a_superseded_conflict_of_a_type_does_not_pass() {
     let mut log = Log::with_rules(&[category("a", Lifetime::KeepLast(1))]);
