@@ -24,11 +24,6 @@ start_test_cluster() {
   "$bin/synod-cluster" images "$@" --load test
 }
 
-# Runs process tests of a named suite with a release build.
-release_tests() {
-  cargo test --release --locked --package synod-cli --test process -- --nocapture --ignored "$@"
-}
-
 # Prints the script's `##@` headings, and its functions KIND_NAME with their `##` comments.
 list_names() {
   awk -v prefix="^$1_" '/^##@ / { printf "\n%s\n", substr($0, 5) }
