@@ -75,6 +75,7 @@ pub fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
         access_version: response.access_version,
         demoted: response.demoted,
         settings: response.settings.as_ref().map(versioned_settings),
+        format_level: response.settings.as_ref().map_or(0, wire::Settings::format_level),
         retention: retention_status(&history),
         tiering: history
             .tiering

@@ -435,6 +435,8 @@ pub struct Report {
     pub demoted: bool,
     /// The replicated settings; `None` before it knows a log, and from sidecars without such settings.
     pub settings: Option<VersionedSettings>,
+    /// The format level of its log; 0 before it knows a log.
+    pub format_level: u32,
     /// The retention rules; `None` before it knows a log, and if this operator does not understand them.
     pub policy: Option<Policy>,
     /// The grace period and the purge.

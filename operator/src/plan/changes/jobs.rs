@@ -7,6 +7,7 @@ use synod_proto::admin::v1::{
     Backfill, DeclarationResult, ExistingQueue, JobDeclarationResults, QueuePreview, QueueStart,
 };
 use synod_proto::v1::Query;
+use synod_types::Settings;
 
 use super::gate::{Change, Gate, Relation};
 use super::placeholders::{Demand, Origin, Placeholders, is_placeholder};
@@ -84,14 +85,34 @@ fn declares_queue(spec: &PaxosClusterSpec, name: &str) -> bool {
     spec.queues.iter().any(|queue| queue.name == name)
 }
 
-pub(super) fn review(gate: &mut Gate<'_>, spec: &PaxosClusterSpec, log: &JobDeclarationResults) -> JobReview {
+/// Rejects a queue with an option that a log at this format level cannot have.
+///
+/// The member's result is not enough: a member of an older version skips an option that it does not know, and reports the queue as current.
+fn reject_newer_options(queue: &Queue, format_level: u32) -> Option<Declaration> {
+    let needed = Settings::DEAD_LETTER_TTL_LEVEL;
+    if queue.dead_letter_ttl.is_none() || format_level >= needed {
+        return None;
+    }
+    let message = format!(
+        "deadLetterTtl needs format level {needed}, and the log is at {format_level}: when every member runs 0.5.0 or newer, \
+         raise the level with `synod admin settings --format-level {needed}`"
+    );
+    Some(Declaration { name: queue.name.clone(), state: DeclarationState::Rejected, message: Some(message) })
+}
+
+pub(super) fn review(
+    gate: &mut Gate<'_>,
+    spec: &PaxosClusterSpec,
+    log: &JobDeclarationResults,
+    format_level: u32,
+) -> JobReview {
     let mut placeholders = Placeholders::new(log);
     if gate.relation == Relation::Inherited {
         // The spec of a standby may be months older than the entries that the source's queues have run.
         placeholders.declared_after = log.last_index();
     }
-    let mut reviewer =
-        Reviewer { gate, spec, log, review: JobReview { placeholders, ..JobReview::default() } };
+    let review = JobReview { placeholders, ..JobReview::default() };
+    let mut reviewer = Reviewer { gate, spec, log, format_level, review };
     JobReview { queues: reviewer.queues(), schedules: reviewer.schedules(), ..reviewer.review }
 }
 
@@ -99,6 +120,7 @@ struct Reviewer<'a, 'g> {
     gate: &'a mut Gate<'g>,
     spec: &'a PaxosClusterSpec,
     log: &'a JobDeclarationResults,
+    format_level: u32,
     review: JobReview,
 }
 
@@ -112,7 +134,8 @@ impl Reviewer<'_, '_> {
         let mut ordered = Vec::from_iter(self.spec.queues.iter().zip(&self.log.queues));
         ordered.sort_by_key(|(queue, _)| !existing.contains_key(&queue.name));
         for (queue, result) in ordered {
-            let mut declared = declaration(result);
+            let mut declared =
+                reject_newer_options(queue, self.format_level).unwrap_or_else(|| declaration(result));
             let may_proceed = match existing.get(&queue.name) {
                 _ if declared.state == DeclarationState::Rejected => true,
                 Some(live) => {

@@ -103,7 +103,7 @@ pub fn review(
     };
     let retention = retention::review(&mut gate, &live, &wanted, leader.last_index == 0);
     limits::review(&mut gate, &cluster.spec);
-    let jobs = jobs::review(&mut gate, &cluster.spec, log);
+    let jobs = jobs::review(&mut gate, &cluster.spec, log, leader.format_level);
 
     let Gate { mut record, pending, permitted, .. } = gate;
     record.retire_ids(&stored);

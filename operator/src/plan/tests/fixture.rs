@@ -107,6 +107,7 @@ pub(crate) fn report(member: MemberId, cluster: Option<ClusterId>) -> Report {
         trust: Trust::Newest,
         access_version: String::new(),
         demoted: false,
+        format_level: synod_types::Settings::FORMAT_LEVEL,
         tiering: Some(Default::default()),
         history: Default::default(),
         policy: Some(Default::default()),

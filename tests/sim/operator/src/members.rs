@@ -142,6 +142,8 @@ pub struct Log {
     pub removed: Vec<RemovedMember>,
     /// The settings in force.
     pub settings: VersionedSettings,
+    /// Its format level.
+    pub format_level: u32,
     /// The retention rules.
     pub policy: Policy,
     /// The queues and schedules.
@@ -165,6 +167,7 @@ impl Log {
             configs: vec![Chosen { config: genesis.config(), at: 1 }],
             removed: Vec::new(),
             settings: genesis.settings(),
+            format_level: synod_types::Settings::FORMAT_LEVEL,
             policy: Policy::default(),
             jobs: Jobs::default(),
             leader: None,

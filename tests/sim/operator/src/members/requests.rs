@@ -285,6 +285,7 @@ impl Members {
             peers: peers.collect(),
             removed: log.map(|l| self.removed_members(l, disk, leads)).unwrap_or_default(),
             settings: log.map(|l| l.settings).or(waits.map(Genesis::settings)),
+            format_level: log.map_or(0, |l| l.format_level),
             config,
             ready,
             reason: if ready { String::new() } else { "it has not caught up since it started".into() },

@@ -3,6 +3,7 @@
 use serde_json::json;
 use synod_opsim::api::{CLUSTER, PVCS, SET};
 use synod_opsim::run::Scenario;
+use synod_types::Settings;
 
 use super::{annotate, formed, new, pvc};
 
@@ -126,4 +127,35 @@ fn log_of_an_unsupported_version_keeps_its_template() {
         }
         assert_eq!(s.voters().len(), 5);
     }
+}
+
+fn set_format_level(s: &mut Scenario, level: u32) {
+    let log = s.log().unwrap();
+    s.members.logs.get_mut(&log).unwrap().format_level = level;
+}
+
+/// Like a member of 0.4.0, the simulated member has no objection to the option.
+#[test]
+fn queue_with_a_newer_option_is_rejected_and_gets_its_jobs_once_the_format_level_is_raised() {
+    let mut s = formed(json!({ "replicas": 1, "queues": [{ "name": "notify", "types": ["mail"] }] }));
+    set_format_level(&mut s, Settings::MIN_FORMAT_LEVEL);
+    s.apply(json!({ "queues": [
+        { "name": "notify", "types": ["mail", "sms"], "deadLetterTtl": "14d" },
+        { "name": "new", "types": ["fax"], "deadLetterTtl": "14d", "start": { "at": "Beginning" } },
+        { "name": "plain", "types": ["report"] },
+    ] }));
+    assert_eq!(s.condition("JobsReady"), ("False", "Rejected"));
+    s.assert_message("JobsReady", "queue notify: deadLetterTtl needs format level 12, and the log is at 11");
+    assert!(s.jobs().queues["plain"].takes("report"), "a rejected queue stops no other");
+    s.jobs().append("sms");
+    s.jobs().append("fax");
+    s.jobs().expire();
+    assert!(s.jobs().queues["notify"].taken.is_empty());
+
+    set_format_level(&mut s, Settings::DEAD_LETTER_TTL_LEVEL);
+    s.run_until(|s| s.condition("JobsReady") == ("True", "AsDesired"));
+    let queue = &s.jobs().queues["notify"];
+    assert_eq!(queue.config.dead_letter_ttl.unwrap().seconds, 14 * 86_400);
+    assert_eq!(queue.taken, [0].into());
+    assert_eq!(s.jobs().queues["new"].taken, [1].into());
 }
