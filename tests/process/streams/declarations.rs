@@ -56,6 +56,42 @@ async fn declarations_converge_and_keep_jobs() {
     assert_eq!((status.backlog, status.max_leased, status.max_in_flight), (1, 0, 1_000));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_check_rejects_invalid_declarations_as_their_application_does() {
+    let cluster = Cluster::start_formed(1).await;
+    let mut admin = AdminClient::new(channel(&cluster.members[0].data_dir.join("admin.sock")).unwrap());
+    create_queue(&connect(&cluster.members[0]), QueueOptions::default()).await;
+    let valid = || v1::QueueConfig { query: types(&["job"]), ..Default::default() };
+    let days = |days: u64| Some(synod_proto::duration(Duration::from_hours(24 * days)));
+    let block = v1::OnDeadLetter::Block.into();
+    let queues = [
+        ("jobs", v1::QueueConfig { dead_letter_ttl: days(366), ..valid() }),
+        ("ungrouped", v1::QueueConfig { max_per_group: 2, ..valid() }),
+        ("blocking", v1::QueueConfig { dead_letter_ttl: days(1), on_dead_letter: block, ..valid() }),
+    ];
+    let jobs = JobDeclarations {
+        cluster_id: cluster.cluster_id.as_bytes().to_vec().into(),
+        queues: queues
+            .map(|(name, config)| v1::CreateQueueRequest {
+                name: name.into(),
+                config: Some(config),
+                after: None,
+            })
+            .into(),
+        schedules: vec![schedule("minute", "61 * * * *"), schedule("never", "0 0 30 2 *")],
+        ..Default::default()
+    };
+    let checked = admin.check_jobs(jobs.clone()).await.unwrap().into_inner();
+    let results = Vec::from_iter(checked.queues.iter().chain(&checked.schedules));
+    let reasons = ["365 days", "needs `order_by`", "BLOCK", "cron", "no tick"];
+    assert_eq!(results.len(), reasons.len());
+    for (result, reason) in results.into_iter().zip(reasons) {
+        assert!(result.error.contains(reason), "{result:?}");
+    }
+    let applied = admin.apply_jobs(jobs).await.unwrap().into_inner();
+    assert_eq!((applied.queues, applied.schedules), (checked.queues, checked.schedules));
+}
+
 /// An operator of 0.4.0 does not know the option, and leaves it unset.
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_declaration_that_names_the_dead_letter_ttl_changes_it() {

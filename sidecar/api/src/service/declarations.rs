@@ -1,16 +1,17 @@
 //! The queues and schedules that a PaxosCluster declares (docs: design/operator-rules.md, "Queues and schedules").
 
-use super::queues::config;
+use super::queues::{self, config};
 use super::read::consistency;
 use super::read::time_search::index_at;
 use super::{RequestContext, Service, schedules};
 use crate::convert;
 use synod_log::backup::{ProvenanceOperation, SpecRecord};
-use synod_log::queues::{QueryVersion, QueueConfig};
+use synod_log::queues::{QueryVersion, QueueAction, QueueConfig};
 use synod_log::state_machine::SystemState;
 use synod_log::value::Operation;
 use synod_log::{Index, Time};
 use synod_member::failure::{self, Result};
+use synod_paxos::Rejection;
 use synod_proto::admin::v1::{
     self as wire, DeclarationResult, ExistingQueue, JobDeclarationResults, JobDeclarations,
     PLACEHOLDER_PREFIX, QueueStart,
@@ -42,6 +43,15 @@ fn result(name: String, comparison: Result<Comparison>) -> Option<DeclarationRes
         }
         Err(failure) => Some(DeclarationResult { name, is_current: false, error: failure.message }),
     }
+}
+
+/// The result of a check for a declaration that differs from the log, and that `operation` would apply.
+///
+/// An invalid one fails here already: `kubectl synod plan` only checks, and the operator keeps the jobs of a new queue in a
+/// placeholder only if it knows beforehand that the queue will not be created.
+fn different_if_valid(operation: &Operation) -> Result<Comparison> {
+    operation.validate().map_err(|error| failure::rejection(&Rejection::Invalid(error)))?;
+    Ok(Comparison::Different)
 }
 
 fn version_to_proto(QueryVersion { after, query }: &QueryVersion) -> wire::QueryVersion {
@@ -190,7 +200,8 @@ impl Service {
         let dead_letter_ttl = live.as_ref().and_then(|live| live.dead_letter_ttl);
         let defaults =
             QueueConfig { dead_letter_ttl, ..QueueConfig::new(convert::query(declared.query.take())?) };
-        let wanted = config::to_proto(config::from_proto(declared, defaults)?);
+        let config = config::from_proto(declared, defaults)?;
+        let wanted = config::to_proto(config.clone());
         let live = live.map(config::to_proto);
         if live.as_ref().is_some_and(|live| live.order_by != wanted.order_by) {
             return Err(failure::invalid(format!(
@@ -201,7 +212,10 @@ impl Service {
         }
         match live {
             Some(live) if live == wanted => {}
-            _ if mode == Mode::Check => return Ok(Comparison::Different),
+            _ if mode == Mode::Check => {
+                let action = QueueAction::Create { config, after: None };
+                return different_if_valid(&queues::operation(&request.name, action));
+            }
             Some(_) => {
                 self.update_queue(
                     context,
@@ -232,7 +246,10 @@ impl Service {
             {
                 Ok(Comparison::Current)
             }
-            _ if mode == Mode::Check => Ok(Comparison::Different),
+            Some(wanted) if mode == Mode::Check => {
+                different_if_valid(&schedules::put_operation(request.name, wanted)?)
+            }
+            None if mode == Mode::Check => Ok(Comparison::Different),
             Some(_) => self.put_schedule(context, request).await.and(Ok(Comparison::Current)),
             None => self
                 .delete_schedule(context, DeleteScheduleRequest { name: request.name })

@@ -71,7 +71,7 @@ fn unknown_queue(name: &str) -> Box<Failure> {
     Box::new(failure::rejection(&ApplyError::NoSuchQueue { name: name.to_owned() }.into()))
 }
 
-fn operation(name: &str, action: QueueAction) -> Operation {
+pub(super) fn operation(name: &str, action: QueueAction) -> Operation {
     Operation::Queue(Box::new(QueueOperation { name: name.to_owned(), action }))
 }
 

@@ -61,6 +61,14 @@ fn operation(name: String, action: ScheduleAction) -> Operation {
     Operation::Schedule(Box::new(ScheduleOperation { name, action }))
 }
 
+/// The operation that creates or replaces a schedule. Fails if its cron expression or its time zone is invalid.
+pub(super) fn put_operation(name: String, config: ScheduleConfig) -> Result<Operation> {
+    let next = CronCalendar::parse(&config.cron, &config.time_zone)?.next_after(clock::wall_time());
+    let next = next
+        .ok_or_else(|| failure::invalid("`cron` has no tick in the next 8 years: check its day and month"))?;
+    Ok(operation(name, ScheduleAction::Put { config, next, start: None }))
+}
+
 impl RequestContext {
     fn check_schedule(&self, name: &str) -> Result<()> {
         names::check(name).map_err(failure::invalid)?;
@@ -96,14 +104,7 @@ impl Service {
         context.check_schedule(&name)?;
         let config = from_proto(config)?;
         self.check_queue_of_ticks(context, &config).await?;
-        let next = CronCalendar::parse(&config.cron, &config.time_zone)?.next_after(clock::wall_time());
-        let next = next.ok_or_else(|| {
-            failure::invalid("`cron` has no tick in the next 8 years: check its day and month")
-        })?;
-        match self
-            .execute(context, operation(name, ScheduleAction::Put { config, next, start: None }))
-            .await?
-        {
+        match self.execute(context, put_operation(name, config)?).await? {
             Reply::Scheduled { created, next } => {
                 Ok(v1::PutScheduleResponse { created, next_time: timestamp(next) })
             }
