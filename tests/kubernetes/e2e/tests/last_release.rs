@@ -1,6 +1,7 @@
 //! The last release is upgraded to this build with Helm, rolled back and upgraded again (docs: design/compatibility.md, "Upgrade
 //! tests"). The journal in the members' pods, and the applications in a pod of their own, keep the SDKs of the last release.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
@@ -64,6 +65,7 @@ struct Installation {
     test: Test,
     s3: S3Server,
     journal: String,
+    old_operator: String,
     old_sidecar: String,
 }
 
@@ -71,14 +73,15 @@ impl Installation {
     fn of_last_release() -> Installation {
         let test = Test::new("last-release");
         test.uninstall_operator();
-        let [operator, old_sidecar, journal] =
+        let [old_operator, old_sidecar, journal] =
             ["synod-operator", "synod-sidecar", "journal"].map(|name| load_baseline_image(&test, name));
-        let installation = Installation { test, s3: S3Server::start("last-release"), journal, old_sidecar };
+        let s3 = S3Server::start("last-release");
+        let installation = Installation { test, s3, journal, old_operator, old_sidecar };
         let chart = format!("{}/charts/synod", baseline("source"));
-        let values = Test::image_values(&operator, &installation.old_sidecar);
+        let values = Test::image_values(&installation.old_operator, &installation.old_sidecar);
         installation.helm(&["install", "synod", &chart, "--values", "-"], &values);
         installation.test.apply(&secrets());
-        installation.apply_log(None);
+        installation.apply_log(json!({}));
         installation.test.wait_log("log", 3);
         installation.test.kubectl(&["wait", "--for=condition=AccessReady", "paxos/log", "--timeout=5m"]);
         start_applications(&installation.test, &installation.old_sidecar);
@@ -89,11 +92,11 @@ impl Installation {
         self.test.try_helm(&[command, &["--wait", "--timeout", "180s"]].concat(), values).or_panic();
     }
 
-    fn apply_log(&self, dead_letter_ttl: Option<&str>) {
-        let mut queue = json!({ "name": FAILED, "types": ["failed"] });
-        if let Some(ttl) = dead_letter_ttl {
-            queue["deadLetterTtl"] = json!(ttl);
-        }
+    /// Applies the PaxosCluster, with these options in the declaration of the queue with the dead letter.
+    fn apply_log(&self, options: Value) {
+        let mut queue = options;
+        queue["name"] = json!(FAILED);
+        queue["types"] = json!(["failed"]);
         let allow = ["read", "append", "consume", "lock"];
         let grant = json!({ "name": "upgrade", "serviceAccounts": [{ "name": "default" }], "allow": allow });
         let journal = json!({ "name": "journal", "image": self.journal, "args": ["run"] });
@@ -107,10 +110,31 @@ impl Installation {
 
     /// Upgrades the chart, with the CRDs, the operator and the default sidecar, and waits until all members have restarted.
     fn upgrade(&self) {
-        let sidecar = self.test.image("synod-sidecar");
-        let values = Test::image_values(&self.test.image("synod-operator"), &sidecar);
+        self.upgrade_with_sidecar(&self.test.image("synod-sidecar"));
+    }
+
+    fn upgrade_with_sidecar(&self, sidecar: &str) {
+        let operator = self.test.image("synod-operator");
+        let values = Test::image_values(&operator, sidecar);
         self.helm(&["upgrade", "synod", "charts/synod", "--reuse-values", "--values", "-"], &values);
-        wait_rolled(&self.test, &sidecar);
+        self.wait_operator(&operator);
+        wait_rolled(&self.test, sidecar);
+    }
+
+    /// Returns to the chart of the last release.
+    fn roll_back(&self) {
+        self.helm(&["rollback", "synod", "1"], &Value::Null);
+        self.wait_operator(&self.old_operator);
+    }
+
+    /// Waits until every pod of the operator has this image. Helm returns while those of the other version may still run.
+    fn wait_operator(&self, image: &str) {
+        let (label, images) =
+            ("app.kubernetes.io/name=synod-operator", "jsonpath={.items[*].spec.containers[*].image}");
+        self.test.wait("the end of the other version's operator", 120, || {
+            let found = self.test.kubectl(&["get", "pods", "-l", label, "-o", images]);
+            (BTreeSet::from_iter(found.split_whitespace()) == [image].into()).then_some(())
+        });
     }
 
     fn applications_output(&self) -> String {
@@ -136,12 +160,26 @@ impl Installation {
         serde_json::from_str::<Value>(&output).or_panic()["queue"].take()
     }
 
+    fn wait_queue_option(&self, option: &str, value: u64) {
+        self.test.wait(option, 120, || (self.failed_queue()["config"][option] == value).then_some(()));
+    }
+
+    fn assert_option_is_rejected(&self) {
+        self.apply_log(json!({ "deadLetterTtl": "1s" }));
+        self.test.wait_condition("JobsReady", "Rejected", "needs format level");
+    }
+
+    /// Upgrades only the operator. The members skip the option that they do not know, which must not pass for applied.
+    fn assert_old_members_do_not_hide_the_option(&self) {
+        self.upgrade_with_sidecar(&self.old_sidecar);
+        self.assert_option_is_rejected();
+        self.apply_log(json!({}));
+        self.test.wait_condition("JobsReady", "AsDesired", "as declared");
+    }
+
     /// Sets `deadLetterTtl`, which takes effect only once the format level is raised.
     fn expire_dead_letter(&self) {
-        self.apply_log(Some("1s"));
-        self.test.wait("the rejection of the option", 120, || {
-            self.test.get("paxos", "log")["status"].to_string().contains("needs format level").then_some(())
-        });
+        self.assert_option_is_rejected();
         assert_eq!(self.failed_queue()["dead_letters"], 1);
         raise_format_level(&self.test);
         self.test.wait("the expiry of the dead letter", 240, || {
@@ -152,20 +190,29 @@ impl Installation {
     /// Rolls the chart back although the level is raised. The roll must stop at its first pod, whose member rejects its volume.
     fn assert_rollback_is_rejected(&self) {
         let (members, pods) = (self.test.members("log"), self.test.pod_uids(&PODS));
-        self.helm(&["rollback", "synod"], &Value::Null);
+        self.roll_back();
         self.test.wait("a member that rejects its volume", 240, || {
             let output = |pod: &str| self.test.try_kubectl(&["logs", pod, "-c", "synod"]).unwrap_or_default();
             PODS.into_iter().find(|pod| output(pod).contains("use the version that wrote it"))
         });
         self.advance();
         assert_eq!(self.test.count_unreplaced(&pods), 2);
-        assert_eq!(
-            self.failed_queue()["config"]["dead_letter_ttl_ms"],
-            1_000,
-            "the old operator keeps the option"
-        );
+        self.assert_old_operator_keeps_the_option();
         self.upgrade();
         assert_eq!(self.test.members("log"), members, "no volume was replaced");
+        self.apply_log(json!({ "deadLetterTtl": "1s" }));
+        self.wait_queue_option("dead_letter_ttl_ms", 1_000);
+    }
+
+    /// Makes the old operator write the queue's declaration, which lacks the option.
+    fn assert_old_operator_keeps_the_option(&self) {
+        // The old CRD prunes the field. If the new operator has still seen that spec, it has turned the option off, so set it again.
+        assert_eq!(self.test.get("paxos", "log")["spec"]["queues"][0].get("deadLetterTtl"), None);
+        let update = ["synod", "queue", "update", FAILED, "--dead-letter-ttl", "2s"];
+        self.test.exec(&self.test.leader("log"), "synod", &update);
+        self.apply_log(json!({ "maxAttempts": 7 }));
+        self.wait_queue_option("max_attempts", 7);
+        assert_eq!(self.failed_queue()["config"]["dead_letter_ttl_ms"], 2_000);
     }
 
     /// Stops the applications, which then check the log, and prints their counts.
@@ -196,9 +243,10 @@ fn exclusive_last_release_is_upgraded_and_rolled_back_under_load() {
 
     installation.upgrade();
     advance();
-    installation.helm(&["rollback", "synod"], &Value::Null);
+    installation.roll_back();
     wait_rolled(test, &installation.old_sidecar);
     advance();
+    installation.assert_old_members_do_not_hide_the_option();
     installation.upgrade();
     advance();
     installation.expire_dead_letter();
