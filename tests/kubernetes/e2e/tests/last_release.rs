@@ -166,7 +166,7 @@ impl Installation {
 
     fn assert_option_is_rejected(&self) {
         self.apply_log(json!({ "deadLetterTtl": "1s" }));
-        self.test.wait_condition("JobsReady", "Rejected", "needs format level");
+        self.test.wait_condition("JobsReady", "Rejected", "needs format level 12, and the log is at 11");
     }
 
     /// Upgrades only the operator. The members skip the option that they do not know, which must not pass for applied.
