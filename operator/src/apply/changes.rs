@@ -169,7 +169,7 @@ impl Leader<'_> {
         if let Some(record) = review.record.take() {
             self.send(MemberRequest::PutRecord(self.cluster, record)).await?;
         }
-        review.status.error = self.apply_placeholders(&review.jobs).await?;
+        review.status.error = self.apply_placeholders(&mut review.jobs).await?;
         // Queues come before the retention, which might take their jobs.
         let mut applied = self.apply_jobs(&mut review.jobs).await?;
         for retention in review.retention.drain(..) {
@@ -181,8 +181,9 @@ impl Leader<'_> {
         Ok(applied)
     }
 
-    /// Returns the reason if a declaration has to wait without a placeholder.
-    async fn apply_placeholders(&self, jobs: &JobReview) -> Result<Option<String>, MemberError> {
+    /// Returns the reason if a declaration has to wait without a placeholder. A rejected one gets the reason in its message
+    /// instead: its query may be what is invalid, and it must stop nothing else.
+    async fn apply_placeholders(&self, jobs: &mut JobReview) -> Result<Option<String>, MemberError> {
         if jobs.placeholders.is_empty() {
             return Ok(None);
         }
@@ -193,15 +194,18 @@ impl Leader<'_> {
             let Some(failed) = jobs.placeholders.new.get(&name).filter(|_| !error.is_empty()) else {
                 continue;
             };
-            if jobs
-                .queues
-                .iter()
-                .any(|queue| queue.name == failed.queue && queue.state == DeclarationState::Blocked)
-            {
-                return Ok(Some(format!(
-                    "cannot create a queue to hold the jobs of {} while it waits: {error}",
-                    failed.queue
-                )));
+            let Some(declared) = jobs.queues.iter_mut().find(|queue| queue.name == failed.queue) else {
+                continue;
+            };
+            let reason =
+                format!("cannot create a queue to hold the jobs of {} while it waits: {error}", failed.queue);
+            if declared.state == DeclarationState::Blocked {
+                return Ok(Some(reason));
+            }
+            let message = declared.message.as_mut().filter(|_| declared.state == DeclarationState::Rejected);
+            // A queue has a placeholder for each type, and they fail alike.
+            if let Some(message) = message.filter(|message| !message.contains(&error)) {
+                *message = format!("{message}; {reason}");
             }
         }
         Ok(None)

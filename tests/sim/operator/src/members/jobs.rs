@@ -18,6 +18,8 @@ pub struct Jobs {
     pub queues: BTreeMap<String, Queue>,
     /// The schedules, by name.
     pub schedules: BTreeMap<String, ScheduleConfig>,
+    /// Whether it has as many queues as it may have.
+    pub is_at_queue_limit: bool,
     /// The type of each entry that may be a job.
     entries: Vec<&'static str>,
     /// When each entry was appended, in milliseconds.
@@ -191,6 +193,9 @@ impl Jobs {
         self.queues.retain(|name, _| !jobs.obsolete_placeholders.contains(name));
         let mut incomplete = BTreeSet::new();
         for queue in &jobs.queues {
+            if self.is_at_queue_limit && !self.queues.contains_key(&queue.name) {
+                continue;
+            }
             let backfill = jobs.backfills.get(&queue.name).cloned().unwrap_or_default();
             if self.backfill(&queue.name, &backfill) {
                 self.declare(queue, jobs.starts.get(&queue.name));
@@ -208,7 +213,12 @@ impl Jobs {
             };
         }
         let mut results = self.check(jobs);
-        results.queues.iter_mut().for_each(|result| result.is_current &= !incomplete.contains(&result.name));
+        for result in &mut results.queues {
+            result.is_current &= !incomplete.contains(&result.name);
+            if self.is_at_queue_limit && !self.queues.contains_key(&result.name) {
+                result.error = "the log has too many queues".into();
+            }
+        }
         results
     }
 }

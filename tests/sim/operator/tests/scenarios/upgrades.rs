@@ -159,3 +159,17 @@ fn queue_with_a_newer_option_is_rejected_and_gets_its_jobs_once_the_format_level
     assert_eq!(queue.taken, [0].into());
     assert_eq!(s.jobs().queues["new"].taken, [1].into());
 }
+
+#[test]
+fn rejected_queue_reports_that_no_placeholder_holds_its_jobs() {
+    let mut s = formed(json!({ "replicas": 1, "queues": [{ "name": "notify", "types": ["mail"] }] }));
+    set_format_level(&mut s, Settings::MIN_FORMAT_LEVEL);
+    s.jobs().is_at_queue_limit = true;
+    s.apply(
+        json!({ "queues": [{ "name": "notify", "types": ["mail", "sms", "fax"], "deadLetterTtl": "14d" }] }),
+    );
+    let message = s.status()["jobs"]["queues"][0]["message"].as_str().unwrap();
+    assert!(message.starts_with("deadLetterTtl needs"), "{message}");
+    assert_eq!(message.matches("cannot create a queue to hold the jobs of notify").count(), 1, "{message}");
+    s.assert_ready();
+}
