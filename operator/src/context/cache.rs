@@ -25,6 +25,7 @@ pub struct ClusterObjects {
     pub(crate) pvcs: BTreeMap<u32, ObservedPvc>,
     pub(crate) unbound_pvcs: Vec<UnboundPvc>,
     pub(crate) budget: Option<i32>,
+    pub(crate) budget_pods: usize,
     pub(crate) budget_outdated: bool,
     pub(crate) access: Access,
     pub(crate) rejections: Vec<Rejection>,

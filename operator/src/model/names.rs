@@ -58,6 +58,8 @@ pub const ANNOTATION_CUSTOM_KEYS: &str = "synod.dev/custom-keys";
 pub const ANNOTATION_TLS_ID: &str = "synod.dev/tls-id";
 /// Annotation of the disruption budget: the pods that it counts.
 pub const ANNOTATION_COUNTED: &str = "synod.dev/counted";
+/// Annotation of the disruption budget: when [`ANNOTATION_COUNTED`] was written, so that writing the same pods again is a change.
+pub const ANNOTATION_COUNTED_AT: &str = "synod.dev/counted-at";
 /// Annotation of the StatefulSet: the replicas that the operator wrote last.
 pub const ANNOTATION_SIZE: &str = "synod.dev/size";
 /// Annotation of the StatefulSet: the generation of the PaxosCluster from which its pods were built.

@@ -74,6 +74,8 @@ pub struct Observed {
     pub disk_full: BTreeSet<u32>,
     /// `minAvailable` of our disruption budget, if there is one.
     pub budget: Option<i32>,
+    /// The number of pods that the budget selected when Kubernetes last calculated its status.
+    pub budget_pods: usize,
     /// Whether the budget lacks its owner, or has other metadata than the spec requests.
     pub budget_outdated: bool,
     /// Whether the API server rejected our budget recently. The rejection is reported, and nothing

@@ -25,7 +25,9 @@ use crate::model::names::{
     ANNOTATION_CONFIRM_RESTORE, ANNOTATION_ERASURES, ANNOTATION_FORCE_TAKEOVER, ANNOTATION_IGNORE_ARCHIVE,
     ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER, MemberId,
 };
-use crate::model::observation::{Observed, ObservedNode, ObservedPvc, Write};
+use crate::model::observation::{
+    Observed, ObservedNode, ObservedPod, ObservedPvc, ObservedSet, Report, Write,
+};
 use crate::model::rejection::Rejection;
 use crate::plan::{self, BlockerKind};
 use crate::validate::Desired;
@@ -87,6 +89,7 @@ pub async fn observe(
         mut pvcs,
         unbound_pvcs,
         budget,
+        budget_pods,
         budget_outdated,
         access,
         mut rejections,
@@ -96,11 +99,9 @@ pub async fn observe(
     let failed_creates = pod_creation_failures(ctx, name, set.as_ref(), pods.len()).await;
     add_warnings(ctx, name, &mut pods).await;
     add_pvc_warning(ctx, name, &mut pods, &pvcs).await;
-    let has_unreachable = (0..set.as_ref().map_or(0, |s| s.replicas)).any(|o| !reports.contains_key(&o));
-    let needs_nodes = has_unreachable || pods.values().any(|pod| pod.node_unreachable);
+    let needs_nodes = is_any_unreachable(set.as_ref(), &pods, &reports);
     let nodes = if needs_nodes { list_nodes(ctx, &pods, has_lost_member(cluster)).await } else { None };
-    let suspects = pvcs.iter_mut().filter(|(ordinal, _)| !reports.contains_key(ordinal));
-    mark_stranded(ctx, suspects.map(|(_, pvc)| pvc).collect(), nodes.as_deref()).await;
+    mark_stranded(ctx, &mut pvcs, &reports, nodes.as_deref()).await;
     let annotation = |key: &str| cluster.annotations().get(key);
     let mut observed = Observed {
         now,
@@ -130,6 +131,7 @@ pub async fn observe(
         unreachable,
         disk_full,
         budget,
+        budget_pods,
         budget_outdated,
         budget_rejected: ctx.was_recently_rejected(&name.uid, &budget_key(desired)),
         rejected: BTreeMap::new(),
@@ -148,13 +150,29 @@ pub async fn observe(
     Observation { observed, set_hash, access, rejections }
 }
 
+/// Whether a member has not reported, or the node of a pod is unreachable.
+fn is_any_unreachable(
+    set: Option<&ObservedSet>,
+    pods: &BTreeMap<u32, ObservedPod>,
+    reports: &BTreeMap<u32, Report>,
+) -> bool {
+    let replicas = set.map_or(0, |set| set.replicas);
+    let lacks_report = (0..replicas).any(|ordinal| !reports.contains_key(&ordinal));
+    lacks_report || pods.values().any(|pod| pod.node_unreachable)
+}
+
+/// Marks the stranded PVCs among those whose members have not reported.
 async fn mark_stranded(
     ctx: &Context,
-    pvcs: Vec<&mut ObservedPvc>,
+    pvcs: &mut BTreeMap<u32, ObservedPvc>,
+    reports: &BTreeMap<u32, Report>,
     nodes: Option<&BTreeMap<String, ObservedNode>>,
 ) {
     let Some(nodes) = nodes else { return };
-    for pvc in pvcs {
+    for (ordinal, pvc) in pvcs {
+        if reports.contains_key(ordinal) {
+            continue;
+        }
         // A volume that cannot be read is not considered stranded.
         let volume = read_volume(ctx, pvc.volume.as_deref()).await;
         pvc.stranded = volume.is_some_and(|volume| nodes::is_stranded(&volume, nodes));

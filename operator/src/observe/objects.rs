@@ -90,6 +90,7 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
         pvcs: observed_pvcs(desired, &pvcs),
         unbound_pvcs: pvcs.iter().filter_map(|pvc| unbound_pvc(desired, pvc)).collect(),
         budget: budget.as_ref().and_then(min_available),
+        budget_pods: budget.as_ref().and_then(expected_pods).unwrap_or(0),
         budget_outdated: budget.is_some_and(|budget| is_outdated(desired, &budget)),
         access,
         rejections,
@@ -151,6 +152,10 @@ fn min_available(budget: &PodDisruptionBudget) -> Option<i32> {
         Some(IntOrString::Int(n)) if exceptions.iter().any(|e| e.key == LABEL_COUNTED) => Some(n),
         _ => None,
     }
+}
+
+fn expected_pods(budget: &PodDisruptionBudget) -> Option<usize> {
+    usize::try_from(budget.status.as_ref()?.expected_pods?).ok()
 }
 
 /// Whether a budget differs from the one that would be built with its `minAvailable`.

@@ -63,6 +63,7 @@ pub(crate) fn empty_observation() -> Observed {
         unreachable: Default::default(),
         disk_full: BTreeSet::new(),
         budget: None,
+        budget_pods: 0,
         budget_outdated: false,
         budget_rejected: false,
         rejected: BTreeMap::new(),

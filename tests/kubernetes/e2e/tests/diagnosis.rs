@@ -93,6 +93,26 @@ fn node_fault_rollout_skips_the_pod_on_a_cordoned_node() {
     load.finish(&test, &PODS);
 }
 
+/// Kubernetes may see the budget's annotation before the pod's label, although the operator writes the label first. The test forces
+/// that order by writing the annotation itself.
+#[test]
+#[ignore = "suite: e2e, needs: node faults"]
+fn budget_closes_although_kubernetes_saw_the_annotation_before_the_label() {
+    let test = Test::with_log("recount");
+    test.wait_budget(1);
+    let annotation = |key: &str| test.get("pdb", "log")["metadata"]["annotations"][key].take();
+    let all = PODS.join(",");
+    test.wait("the annotation of all pods", 60, || (annotation("synod.dev/counted") == all).then_some(()));
+    let written = annotation("synod.dev/counted-at");
+    let leader = test.leader("log");
+    let follower = PODS.into_iter().find(|pod| *pod != leader).unwrap();
+    let others = Vec::from_iter(PODS.into_iter().filter(|pod| *pod != follower)).join(",");
+    test.kubectl(&["annotate", "pdb", "log", "--overwrite", &format!("synod.dev/counted={others}")]);
+    test.local().block_port(&test.namespace, follower, PEER_PORT).unwrap();
+    test.wait_budget(0);
+    assert_ne!(annotation("synod.dev/counted-at"), written);
+}
+
 /// Prints the times that docs/reference/operator.md gives under "Drains".
 #[test]
 #[ignore = "suite: e2e, needs: node faults"]

@@ -58,3 +58,18 @@ fn leader_poll_writes_nothing_after_an_unreported_pause() {
     s.writes.retain(|write| !write.ends_with("/status"));
     assert_eq!(s.writes, [""; 0]);
 }
+
+/// Kubernetes may see the annotation before the label that was written first. It then counts the pod, and ignores the label.
+#[test]
+fn budget_closes_although_kubernetes_saw_the_annotation_before_the_label() {
+    let mut s = formed(json!({}));
+    annotate(&mut s, BUDGET, "synod.dev/counted", "demo-0,demo-1");
+    s.run_for(1);
+    disconnect(&mut s, 2);
+    s.run_for(5);
+    assert_eq!(s.object(BUDGET)["status"]["disruptionsAllowed"], 0);
+
+    s.writes.clear();
+    s.run_for(30);
+    assert!(!s.writes.contains(&format!("PATCH {BUDGET}")), "a correct budget is left alone");
+}
