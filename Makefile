@@ -66,10 +66,11 @@ fix: rust ## Format the code and regenerate the generated files
 	@SYNOD_WRITE=1 cargo test --locked --workspace --test proto > /dev/null
 	@SYNOD_WRITE=1 cargo test --locked --workspace --test process --test operator -- --include-ignored _exports_what_ > /dev/null
 
-verify: rust $(NEXTEST) $(DENY) $(BUF) ## Check without changing: format, clippy, protos, bans, licences, sources, generated files, suites
+verify: rust $(NEXTEST) $(DENY) $(BUF) ## Check without changing: format, clippy, linters and type checkers, protos, bans, licences, sources, generated files, suites
 	@cargo fmt --all --check
 	@$(BUF) lint proto
 	@$(BUF) breaking proto --against proto/baseline.binpb --exclude-imports
+	@tests/repository/lint
 	@cargo clippy --workspace --all-targets --locked -- --deny warnings
 	@$(DENY) --log-level warn check bans licenses sources
 	@$(call run,crdgen) --check

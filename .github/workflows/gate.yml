@@ -20,6 +20,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
+          fetch-depth: 0 # the linters of `make verify` need their baseline commit
           persist-credentials: false
       - uses: ./.github/actions/setup
         with:

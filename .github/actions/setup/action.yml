@@ -34,5 +34,5 @@ runs:
     - uses: actions/cache@v4
       with:
         path: ~/.cache/synod
-        key: tools-${{ inputs.cache-name }}-${{ hashFiles('Makefile', 'docs/site/install', 'tests/kubernetes/cluster/programs/**', 'tests/kubernetes/cluster/src/programs/**', 'sdk/**', 'tests/process/stock/**') }}
+        key: tools-${{ inputs.cache-name }}-${{ hashFiles('Makefile', 'docs/site/install', 'tests/repository/lint', 'tests/kubernetes/cluster/programs/**', 'tests/kubernetes/cluster/src/programs/**', 'sdk/**', 'tests/process/stock/**') }}
         restore-keys: tools-${{ inputs.cache-name }}-
