@@ -3096,14 +3096,14 @@ spec:
             fieldRef:
               fieldPath: metadata.namespace
         - name: SYNOD_SIDECAR_IMAGE
-          value: registry.invalid/synod-sidecar:0.5.0
+          value: registry.invalid/synod-sidecar:0.6.0-dev
         - name: SYNOD_CLUSTER_DOMAIN
           value: cluster.local
         - name: SYNOD_MAX_ROLLOUTS
           value: '1'
         - name: SYNOD_LOG
           value: info
-        image: registry.invalid/synod-operator:0.5.0
+        image: registry.invalid/synod-operator:0.6.0-dev
         imagePullPolicy: IfNotPresent
         livenessProbe:
           httpGet:

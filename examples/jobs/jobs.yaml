@@ -45,5 +45,5 @@ spec:
       securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: jobs
-          image: REGISTRY/jobs:0.5.0
+          image: REGISTRY/jobs:0.6.0-dev
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }

@@ -13,6 +13,6 @@ spec:
     spec:
       containers:
         - name: kv-typescript
-          image: REGISTRY/kv-typescript:0.5.0
+          image: REGISTRY/kv-typescript:0.6.0-dev
           ports:
             - containerPort: 8080

@@ -44,5 +44,5 @@ spec:
       securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: reminders
-          image: REGISTRY/reminders:0.5.0
+          image: REGISTRY/reminders:0.6.0-dev
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }

@@ -2,7 +2,7 @@ module singleton
 
 go 1.26.0
 
-require synod.dev/sdk/go v0.5.0
+require synod.dev/sdk/go v0.6.0-dev
 
 require (
 	golang.org/x/net v0.60.0 // indirect

@@ -35,7 +35,7 @@ spec:
               synod.dev/cluster: demo
       containers:
         - name: journal
-          image: registry.invalid/journal:0.5.0
+          image: registry.invalid/journal:0.6.0-dev
           imagePullPolicy: IfNotPresent
           args: [run]
           # What the namespace's Pod Security level requires.

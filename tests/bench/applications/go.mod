@@ -8,7 +8,7 @@ require (
 	github.com/twmb/franz-go/pkg/kadm v1.20.1
 	golang.org/x/sync v0.25.0
 	golang.org/x/sys v0.48.0
-	synod.dev/sdk/go v0.5.0
+	synod.dev/sdk/go v0.6.0-dev
 )
 
 require (

@@ -4,7 +4,7 @@ go 1.26.0
 
 require (
 	github.com/nats-io/nats.go v1.56.0
-	synod.dev/sdk/go v0.5.0
+	synod.dev/sdk/go v0.6.0-dev
 )
 
 require (
