@@ -289,8 +289,7 @@ impl Checkpoints {
     {
         let timeout = StallTimer::new(self.timeout);
         let mut whole = None;
-        let begin =
-            SaveBegin { name: self.name.clone(), index, length: None, digest: Bytes::new(), offset: 0 };
+        let begin = SaveBegin { name: self.name.clone(), index, ..SaveBegin::default() };
         let sent = timeout.run_unless_stalled(self.stream(begin, &mut state, &timeout, &mut whole)).await;
         let mut error = match sent {
             Err(CheckpointError::Request(error)) => error,
@@ -358,6 +357,7 @@ impl Checkpoints {
             length: Some(length),
             digest: Bytes::copy_from_slice(&digest),
             offset,
+            ..SaveBegin::default()
         };
         self.stream(begin, state, timeout, &mut Some(*wanted)).await
     }
