@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "synod/v1/errors.proto",
         "synod/v1/locks.proto",
         "synod/v1/log.proto",
+        "synod/v1/machines.proto",
         "synod/v1/queues.proto",
         "synod/v1/schedules.proto",
         "synod/v1/tables.proto",

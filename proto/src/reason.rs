@@ -85,7 +85,7 @@ impl Reason {
             R::Unavailable | R::Interrupted | R::Transport => Code::Unavailable,
             R::Deadline => Code::DeadlineExceeded,
             R::ConditionFailed | R::Conflict | R::Fenced | R::LeaseLost => Code::FailedPrecondition,
-            R::SequenceGap | R::Forgotten => Code::FailedPrecondition,
+            R::SequenceGap | R::Forgotten | R::Diverged => Code::FailedPrecondition,
             R::NotActive | R::OtherLog | R::LogMoved => Code::FailedPrecondition,
             R::Backpressure | R::QuotaExceeded | R::DiskFull | R::NoCapacity => Code::ResourceExhausted,
             R::TooMany | R::TooLarge => Code::ResourceExhausted,

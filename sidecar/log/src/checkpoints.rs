@@ -1,5 +1,6 @@
 //! The applications' checkpoints, by name. The log is not trimmed past the newest one of any name.
 
+use crate::encoding::is_default;
 use crate::grants::Owner;
 use crate::state_machine::{ApplyError, CommandError, Context, Reply};
 use crate::types::{Digest, Index};
@@ -83,6 +84,9 @@ impl CheckpointOperation {
     }
 }
 
+/// The number of idle spans that a name remembers.
+const IDLE_SPANS: usize = 16;
+
 /// The checkpoints of one name.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 struct Series {
@@ -95,6 +99,21 @@ struct Series {
     /// Ascending by index; 1 to [`limits::CHECKPOINTS`].
     #[n(2)]
     checkpoints: Vec<Checkpoint>,
+    /// The spans in which the name's machine had no input: from the index of a checkpoint to the last index for which it stands.
+    /// A span outlasts its checkpoint in this list, because the archive may still need that checkpoint.
+    #[cbor(n(3), skip_if = "is_default")]
+    idle: BTreeMap<Index, Index>,
+}
+
+impl Series {
+    fn valid_through(&self, index: Index) -> Index {
+        self.idle.range(..=index).map(|(_, through)| *through).fold(index, Index::max)
+    }
+
+    fn usable(&self, removed: Index) -> &[Checkpoint] {
+        let unusable = self.checkpoints.partition_point(|listed| self.valid_through(listed.index) < removed);
+        &self.checkpoints[unusable..]
+    }
 }
 
 /// The newest checkpoints of each name. It is copied on write, so a clone is cheap to make and to compare with its source.
@@ -121,10 +140,35 @@ impl Checkpoints {
         states
     }
 
-    /// Each name with its owner and the index of its newest checkpoint.
+    /// The last index at which the name's state is known to be the same as at `index`.
+    pub fn valid_through(&self, name: &str, index: Index) -> Index {
+        self.0.get(name).map_or(index, |series| series.valid_through(index))
+    }
+
+    /// The same for a state that is listed under any name.
+    pub fn reach(&self, checkpoint: &Checkpoint) -> Index {
+        let listing = self.0.values().filter(|series| series.checkpoints.contains(checkpoint));
+        listing.map(|series| series.valid_through(checkpoint.index)).fold(checkpoint.index, Index::max)
+    }
+
+    /// The indexes of the checkpoints, listed or not, that were extended to stand for `index` or a later one.
+    pub fn extended_to(&self, index: Index) -> impl Iterator<Item = Index> {
+        self.0.values().flat_map(move |series| {
+            let listed = series.checkpoints.iter().map(|checkpoint| checkpoint.index);
+            let known = series.idle.keys().copied().chain(listed);
+            known.filter(move |own| *own < index && series.valid_through(*own) >= index)
+        })
+    }
+
+    /// The checkpoints of a name after which no entry that it needs is among those up to `removed`.
+    pub fn usable(&self, name: &str, removed: Index) -> &[Checkpoint] {
+        self.0.get(name).map_or(&[], |series| series.usable(removed))
+    }
+
+    /// Each name with its owner and the last index for which its newest checkpoint stands.
     pub fn holds(&self) -> impl Iterator<Item = (&str, &Owner, Index)> {
         self.0.iter().filter_map(|(name, series)| {
-            Some((name.as_str(), &series.owner, series.checkpoints.last()?.index))
+            Some((name.as_str(), &series.owner, series.valid_through(series.checkpoints.last()?.index)))
         })
     }
 
@@ -139,13 +183,36 @@ impl Checkpoints {
     }
 
     /// The names that a log which is trimmed through `trimmed` must not lose: entries were trimmed since their first save,
-    /// and they still have a checkpoint to start from.
+    /// and they still have a checkpoint to start from. Each comes with those checkpoints.
     pub fn required(&self, trimmed: Index) -> impl Iterator<Item = (&str, &[Checkpoint])> {
-        let required = self.0.iter().filter(move |(_, series)| {
-            series.trimmed_at_start < trimmed
-                && series.checkpoints.iter().any(|checkpoint| checkpoint.index >= trimmed)
-        });
-        required.map(|(name, series)| (name.as_str(), series.checkpoints.as_slice()))
+        let relied_on = self.0.iter().filter(move |(_, series)| series.trimmed_at_start < trimmed);
+        let usable = relied_on.map(move |(name, series)| (name.as_str(), series.usable(trimmed)));
+        usable.filter(|(_, checkpoints)| !checkpoints.is_empty())
+    }
+
+    /// Lets the newest checkpoint of a name stand for every index up to `through`.
+    pub(crate) fn extend_newest(&mut self, name: &str, through: Index) {
+        let Some(series) = Arc::make_mut(&mut self.0).get_mut(name) else { return };
+        series.idle.extend(series.checkpoints.last().map(|newest| (newest.index, through)));
+        if series.idle.len() > IDLE_SPANS {
+            series.idle.pop_first();
+        }
+    }
+
+    /// Removes the checkpoints of a name that stand only for indexes before `index`.
+    pub(crate) fn remove_before(&mut self, name: &str, index: Index) {
+        let usable = self.usable(name, index).to_vec();
+        self.retain(name, |checkpoint| usable.contains(checkpoint));
+    }
+
+    /// Removes the other checkpoints of a name, and the name if none is left.
+    pub(crate) fn retain(&mut self, name: &str, is_kept: impl Fn(&Checkpoint) -> bool) {
+        if self.get(name).iter().all(&is_kept) {
+            return;
+        }
+        let all = Arc::make_mut(&mut self.0);
+        all.entry(name.into()).and_modify(|series| series.checkpoints.retain(is_kept));
+        all.retain(|_, series| !series.checkpoints.is_empty());
     }
 
     /// Removes a name and its checkpoints.
@@ -189,7 +256,7 @@ impl Checkpoints {
     }
 
     /// Checks that the name exists, or that its owner's share of the names has room for it.
-    fn check_name(&self, name: &str, context: &Context) -> Result<(), ApplyError> {
+    pub(crate) fn check_name(&self, name: &str, context: &Context) -> Result<(), ApplyError> {
         let owner = context.owner();
         let own = self.0.values().filter(|series| series.owner == owner).count();
         match self.0.contains_key(name)
@@ -208,11 +275,15 @@ impl Checkpoints {
         context.check_retained(checkpoint.index)?;
         self.check_name(&name, context)?;
         // The log was trimmed past all of them, so the name starts again: no trim has relied on the new checkpoint.
-        if self.get(&name).last().is_some_and(|newest| newest.index < context.last_changed) {
+        if !self.get(&name).is_empty() && self.usable(&name, context.last_changed).is_empty() {
             self.remove(&name);
         }
-        let new =
-            Series { owner: context.owner(), trimmed_at_start: context.archived, checkpoints: Vec::new() };
+        let new = Series {
+            owner: context.owner(),
+            trimmed_at_start: context.archived,
+            checkpoints: Vec::new(),
+            idle: BTreeMap::new(),
+        };
         let listed = &mut Arc::make_mut(&mut self.0).entry(name).or_insert(new).checkpoints;
         let differs = listed.iter().any(|stored| stored.index == checkpoint.index && *stored != checkpoint);
         listed.retain(|stored| stored.index != checkpoint.index);

@@ -11,6 +11,7 @@
 //! | [`appends`], [`sessions`] | entries, their conditions, and the detection of duplicates |
 //! | [`reads`], [`query`] | which entries a read returns |
 //! | [`consumers`], [`checkpoints`] | the positions and saved states of readers |
+//! | [`machines`] | the input and the replicas of applications' state machines |
 //! | [`queues`], [`timers`], [`schedules`], [`locks`] | jobs and coordination |
 //! | [`history`] | the sealed entries: which files exist, and the tasks that write them |
 //! | [`retention`], [`deletion`] | which entries expire, and which are deleted on request |
@@ -72,6 +73,7 @@ pub mod grants;
 pub mod history;
 pub mod limits;
 pub mod locks;
+pub mod machines;
 pub mod membership;
 #[cfg(feature = "mutants")]
 pub mod mutants;

@@ -118,6 +118,14 @@ pub const CONSUMER_EXPIRY: core::ops::RangeInclusive<Duration> =
 pub const CHECKPOINTS: usize = 8;
 /// Maximum number of names of checkpoints.
 pub const CHECKPOINT_NAMES: usize = 64;
+/// Maximum size of an operation on a machine, in bytes.
+pub const MACHINE_OPERATION_BYTES: usize = 512 << 10;
+/// Maximum size of the types and tags in a machine's query, in bytes.
+pub const MACHINE_QUERY_BYTES: usize = 32 << 10;
+/// Maximum length of the text that identifies an application's release, in bytes.
+pub const RELEASE_BYTES: usize = 64;
+/// Maximum length of the name of a replica's pod, in bytes: a grant's name and a host name.
+pub const POD_BYTES: usize = 320;
 /// Maximum number of successors that the log remembers as dismissed.
 pub const DISMISSED_SUCCESSORS: usize = 64;
 /// Maximum number of snapshot points: slots at which every member takes a snapshot, kept until the log is trimmed past

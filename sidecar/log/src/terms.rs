@@ -33,6 +33,11 @@ pub fn digest_tag(digest: NameDigest) -> String {
     alloc::format!("{DIGEST_TAG_PREFIX}{:032x}", u128::from_be_bytes(digest))
 }
 
+/// Whether this is a [`digest_tag`].
+pub(crate) fn is_digest_tag(tag: &str) -> bool {
+    tag.starts_with(DIGEST_TAG_PREFIX)
+}
+
 /// The digests of the streams that an erasure with this tag covers: its own, and the one that a [`digest_tag`] stands for.
 pub fn erased_digests(tag: &str) -> impl Iterator<Item = NameDigest> + use<> {
     let named = tag.strip_prefix(DIGEST_TAG_PREFIX).and_then(|hex| u128::from_str_radix(hex, 16).ok());

@@ -216,13 +216,15 @@ pub enum SettingsError {
 
 impl Settings {
     /// The newest format level, which new logs have. The versions before 0.4.0 used the levels up to 10.
-    pub const FORMAT_LEVEL: u32 = 12;
+    pub const FORMAT_LEVEL: u32 = 13;
     /// The oldest format level that this program can read: that of 0.4.0.
     pub const MIN_FORMAT_LEVEL: u32 = 11;
     /// The level of 0.5.0, from which a queue may have a `dead_letter_ttl`.
     pub const DEAD_LETTER_TTL_LEVEL: u32 = 12;
     /// The level from which a queue ignores the timers of an abandoned file that a request in flight still carries.
     pub const LOST_TIMERS_LEVEL: u32 = 12;
+    /// The level of 0.6.0, from which the log registers machines, and a purge removes the checkpoints from before an erasure.
+    pub const MACHINES_LEVEL: u32 = 13;
     /// A level that stands for that of the next version in tests of upgrades (docs: design/compatibility.md, "The test level").
     pub const TEST_FORMAT_LEVEL: u32 = Settings::FORMAT_LEVEL + 1;
     /// The highest format level that this build can decode. Only a build with debug assertions has the test level.

@@ -192,6 +192,7 @@ impl SystemState {
             self.conflicts.add(index, entry, self.hasher, self.settings.conflict_window);
             self.history.removals.has_streams |= entry.has_tags();
             self.history.removals.has_types |= entry.has_type();
+            self.machines.note_entry(index, entry);
             if entry.key_record().is_some() {
                 self.keys.record(index, self.log_time);
             }

@@ -155,9 +155,16 @@ impl SystemState {
             let delay = self.settings.deduplication_window.min(self.history.rules.policy.purge_within / 32);
             self.start_purge(delay);
         }
+        if let Some(purge) = self.history.deletions.purge {
+            self.extend_idle_checkpoints(purge.target);
+        }
+        let purged_before = self.history.manifest.purged_through;
         self.advance_sweep();
 
         let purged_through = self.history.manifest.purged_through;
+        if purged_through > purged_before {
+            self.remove_erased_checkpoints(purged_through);
+        }
         let is_trimmed_past_sweep = self.trimming.base.slot >= self.history.deletions.swept_at;
         inject!(PurgeSkipsSlots, is_trimmed_past_sweep = true);
         if is_trimmed_past_sweep {

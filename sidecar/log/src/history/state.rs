@@ -210,8 +210,20 @@ impl History {
     /// concerned it only if a match has changed.
     pub fn changed_match_or_deletion(&self, names: &Footprint) -> Index {
         let changed = self.changed_match(names);
-        let dropped = self.removals.gaps.dropped_markers(&Footprint::default(), false, None);
-        if changed > Index(0) { changed.max(dropped.tombstone) } else { changed }
+        if changed > Index(0) { changed.max(self.dropped_tombstone(&Footprint::default())) } else { changed }
+    }
+
+    /// The highest index at which a tombstone in one of these categories may have been dropped; without any, in all.
+    pub(crate) fn dropped_tombstone(&self, names: &Footprint) -> Index {
+        self.removals.gaps.dropped_markers(names, false, None).tombstone
+    }
+
+    /// Whether a match that had tags may be gone although its stream was not deleted.
+    pub(crate) fn may_have_expired_with_tags(&self, names: &Footprint) -> bool {
+        let gaps = &self.removals.gaps;
+        let may_be_truncated = gaps.has_truncated_a_stream() && self.changed_match(names) > Index(0);
+        self.removals.has_streams
+            && (may_be_truncated || gaps.has_removed_by_rule(names) || gaps.lost_through > Index(0))
     }
 
     /// A state read must see the log at least up to this index: it has the markers of the floors, and the entries for which files

@@ -142,7 +142,12 @@ impl Footprint {
 
     /// The names in the query of one stream.
     pub fn of_stream(tag: &str, hasher: TermHasher) -> Footprint {
-        let categories = Vec::from([hasher.category(category_of(tag).unwrap_or_default())]);
+        Footprint::of_category(category_of(tag).unwrap_or_default(), hasher)
+    }
+
+    /// The names in the query of all streams of a category, or with the empty name, of those that have none.
+    pub(crate) fn of_category(category: &str, hasher: TermHasher) -> Footprint {
+        let categories = Vec::from([hasher.category(category)]);
         Footprint { items: Vec::from([ItemNames { types: Vec::new(), categories }]) }
     }
 
@@ -307,6 +312,11 @@ impl Gaps {
         if let Some(gap) = self.table.records.get_mut(&name) {
             (gap.truncated_type, gap.truncated_stream) = (Index(0), Index(0));
         }
+    }
+
+    /// Whether the default retention has removed an entry of any stream.
+    pub(crate) fn has_truncated_a_stream(&self) -> bool {
+        self.table.records.values().chain([&self.table.others]).any(|gap| gap.truncated_stream > Index(0))
     }
 
     /// Whether a rule may have removed a match.

@@ -302,8 +302,10 @@ impl SystemState {
                 holdings.schedules.iter().for_each(|name| self.schedules.remove(name));
                 holdings.consumers.iter().for_each(|name| self.consumers.remove(name));
                 holdings.queues.iter().for_each(|name| _ = self.queues.remove(name, self.hasher));
+                self.machines.remove_owner(&Some(grant.clone()));
                 for name in &holdings.checkpoints {
                     self.checkpoints.remove(name);
+                    self.machines.remove(name);
                 }
             }
         }

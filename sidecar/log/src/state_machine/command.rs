@@ -12,6 +12,7 @@ use crate::entry::Entry;
 use crate::grants::{GrantOperation, Share};
 use crate::history::HistoryOperation;
 use crate::locks::{LockAction, LockOperation};
+use crate::machines::{MachineAction, MachineOperation};
 use crate::queues::{LogEnd, QueueAction, QueueOperation};
 use crate::schedules::{ScheduleAction, ScheduleOperation};
 use crate::sessions::SessionOperation;
@@ -112,6 +113,9 @@ pub enum Operation {
     /// Records a switchover, or what the spec owns.
     #[n(17)]
     Provenance(#[n(0)] ProvenanceOperation),
+    /// Registers, compares or changes the replicas of an application.
+    #[n(18)]
+    Machine(#[n(0)] Box<MachineOperation>),
     /// Does nothing, and needs [`Settings::TEST_FORMAT_LEVEL`]. No client can request it, and a release cannot decode it.
     #[n(255)]
     TestOnly,
@@ -134,6 +138,12 @@ impl From<HistoryOperation> for Operation {
     }
 }
 
+impl From<MachineOperation> for Operation {
+    fn from(operation: MachineOperation) -> Operation {
+        Operation::Machine(Box::new(operation))
+    }
+}
+
 impl Operation {
     /// The operation of a client with this grant, or of a local one. The entries or records that it adds belong to the grant.
     #[must_use]
@@ -151,6 +161,9 @@ impl Operation {
             | Operation::Consumer(ConsumerOperation::Set { .. } | ConsumerOperation::Lease { .. })
             | Operation::Checkpoint(CheckpointOperation::Save { .. }) => true,
             Operation::Lock(operation) => matches!(operation.action, LockAction::Acquire { .. }),
+            Operation::Machine(operation) => {
+                matches!(operation.action, MachineAction::Register { .. } | MachineAction::Save { .. })
+            }
             Operation::Schedule(operation) => matches!(operation.action, ScheduleAction::Put { .. }),
             Operation::Queue(operation) => {
                 matches!(operation.action, QueueAction::Create { .. } | QueueAction::Update(_))
@@ -224,6 +237,7 @@ impl Operation {
             Operation::Queue(operation) => operation.size(),
             Operation::Lock(operation) => operation.size(),
             Operation::Schedule(operation) => operation.size(),
+            Operation::Machine(operation) => operation.size(),
             Operation::Consumer(operation) => operation.name().len(),
             Operation::Grants(operation) => operation.size(),
             Operation::Provenance(operation) => operation.size(),
@@ -254,6 +268,7 @@ impl Operation {
             | Operation::History(_)
             | Operation::Clock(_)
             | Operation::ForceTrim(_) => Settings::MIN_FORMAT_LEVEL,
+            Operation::Machine(_) => Settings::MACHINES_LEVEL,
             Operation::TestOnly => Settings::TEST_FORMAT_LEVEL,
         }
     }
@@ -267,6 +282,7 @@ impl Operation {
             | Operation::Session(SessionOperation::Open | SessionOperation::OpenAs { .. })
             | Operation::Consumer(_)
             | Operation::Checkpoint(_)
+            | Operation::Machine(_)
             | Operation::Granted(..)
             | Operation::Grants(_)
             | Operation::Provenance(_)
@@ -305,7 +321,8 @@ impl Operation {
             }
             Operation::Session(operation) => state.sessions.apply(operation, &state.context(share)),
             Operation::Consumer(operation) => state.consumers.apply(operation, &state.context(share)),
-            Operation::Checkpoint(operation) => state.checkpoints.apply(operation, &state.context(share)),
+            Operation::Checkpoint(operation) => state.change_checkpoints(operation, share),
+            Operation::Machine(operation) => state.change_machine(*operation, share),
             Operation::Archive(ArchiveOperation::Hold { .. } | ArchiveOperation::Release)
                 if state.history.is_pinned() =>
             {
@@ -400,6 +417,7 @@ impl Operation {
             Operation::Grants(operation) => operation.validate(),
             Operation::Provenance(operation) => operation.validate(),
             Operation::Checkpoint(operation) => operation.validate(),
+            Operation::Machine(operation) => operation.validate(),
             Operation::ChangeSettings { settings, .. } => Ok(settings.check_readable()?),
             Operation::Session(_)
             | Operation::ForceTrim(_)

@@ -5,7 +5,9 @@ use super::SystemState;
 use super::command::Operation;
 use super::outcome::{ApplyError, IdentityRejected, Reply};
 use crate::appends::{Append, Stub};
+use crate::checkpoints::CheckpointOperation;
 use crate::entry::Entry;
+use crate::machines::MachineAction;
 use crate::sessions::{Identity, Outcome, SessionOperation};
 use crate::types::{Index, Slot};
 
@@ -22,6 +24,20 @@ impl SystemState {
         let context = self.context(share.cloned());
         match operation {
             Operation::Consumer(operation) => self.consumers.no_op_outcome(operation, &context),
+            Operation::Checkpoint(CheckpointOperation::Delete { name })
+                if self.machines.get(name).is_some() =>
+            {
+                None
+            }
+            Operation::Checkpoint(save @ CheckpointOperation::Save { name, checkpoint }) => {
+                let rejection = self.check_machine_save(name, checkpoint.index, None).err();
+                rejection.map(Err).or_else(|| self.checkpoints.no_op_outcome(save, &context))
+            }
+            Operation::Machine(operation) => {
+                let MachineAction::Save { checkpoint, ticket, .. } = &operation.action else { return None };
+                let checked = self.check_machine_save(&operation.name, checkpoint.index, Some(ticket));
+                checked.and_then(|()| self.checkpoints.check_name(&operation.name, &context)).err().map(Err)
+            }
             Operation::Checkpoint(operation) => self.checkpoints.no_op_outcome(operation, &context),
             Operation::Queue(operation) => {
                 Some(self.queues.no_op_outcome(operation, &context)?.map(Reply::Queue))

@@ -27,6 +27,7 @@ impl SystemState {
         self.keys.check_invariants(self.last_index, self.log_time)?;
         self.consumers.check_invariants(self.last_index, self.log_time)?;
         self.checkpoints.check_invariants(self.last_index)?;
+        self.machines.check_invariants(self.last_index)?;
         self.queues.check_invariants(self.due_end())?;
         self.locks.check_invariants()?;
         self.schedules.check_invariants(self.last_index)?;
@@ -46,6 +47,7 @@ impl SystemState {
         ensure_le!(PART, self.log_time, Duration::from_nanos(u64::MAX));
         ensure!(PART, !self.configurations.all().is_empty(), "it has no configuration");
         self.conflicts.check_bounds(self.settings.conflict_window)?;
+        self.machines.check_bounds()?;
         self.queues.check_bounds()
     }
 

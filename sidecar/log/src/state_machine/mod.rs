@@ -8,6 +8,7 @@
 //! | [`value`], `command` | what a slot contains, and which feature applies it |
 //! | `outcome` | replies and errors |
 //! | `levels` | the format level that a value needs |
+//! | `machines` | where machines meet checkpoints and purges |
 //! | `dry_run` | requests that would change nothing |
 //! | `trimming`, `housekeeping` | snapshot points and trims, and when a leader proposes them |
 //! | `chain` | the hash chain by which members detect divergence |
@@ -21,6 +22,7 @@ mod dry_run;
 mod housekeeping;
 mod invariants;
 mod levels;
+mod machines;
 mod outcome;
 mod parts;
 mod trimming;
@@ -39,10 +41,11 @@ use crate::backup::{ArchiveHold, DemotionOperation, Demotions, Provenance};
 use crate::checkpoints::Checkpoints;
 use crate::consumers::Consumers;
 use crate::deletion::{Copies, DeletionShares};
-use crate::encoding::{DecodeError, Writer};
+use crate::encoding::{DecodeError, Writer, is_default};
 use crate::grants::{HoldLimits, Owner, Share};
 use crate::history::History;
 use crate::locks::Locks;
+use crate::machines::Machines;
 use crate::membership::{ChangeRejected, Configuration, Configurations, Genesis, Leaders, OperationId};
 use crate::queues::Queues;
 use crate::retention::{Ages, Overhead, SnapshotPoint, Timeline};
@@ -136,6 +139,8 @@ pub struct SystemState {
     pub(crate) provenance: Provenance,
     #[n(32)]
     pub(crate) chain: Chain,
+    #[cbor(n(33), skip_if = "is_default")]
+    pub(crate) machines: Machines,
 }
 
 /// What a machine may read of the rest of the state while it applies an operation.
@@ -252,6 +257,7 @@ impl SystemState {
             hold_limits: HoldLimits::default(),
             provenance: Provenance::default(),
             chain: Chain::default(),
+            machines: Machines::default(),
         }
     }
 
@@ -300,6 +306,7 @@ impl SystemState {
                 self.locks.recover(self.token_floor(), self.log_time);
                 // The log has a new id, which invalidates every receipt.
                 self.queues.release_leases();
+                self.machines.forget_replicas();
                 Effect::Configuration {
                     operation: [0; 16],
                     result: Ok(self.configurations.recover(slot, members).clone()),
@@ -387,6 +394,7 @@ impl SystemState {
         }
         self.timeline.add(point);
         self.keys.note_snapshot_point();
+        self.extend_idle_checkpoints(point.index);
         Effect::SnapshotPoint
     }
 

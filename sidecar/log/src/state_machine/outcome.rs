@@ -189,6 +189,9 @@ pub enum ApplyError {
         limits::CHECKPOINT_NAMES
     )]
     TooManyCheckpoints,
+    /// An operation on a machine is rejected.
+    #[error(transparent)]
+    Machine(#[from] crate::machines::MachineError),
     /// The consumer to move is not registered.
     #[error(
         "no consumer {name:?} is registered: register it first. If it has expired or was deleted, give the last `index` that it \
@@ -469,6 +472,7 @@ pub(crate) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
             | ApplyError::BeyondTail { .. }
             | ApplyError::TooManyConsumers
             | ApplyError::TooManyCheckpoints
+            | ApplyError::Machine(_)
             | ApplyError::TooManyLocks
             | ApplyError::TooManySchedules
             | ApplyError::NoSuchConsumer { .. }

@@ -11,6 +11,7 @@ use crate::deletion::DeletionShares;
 use crate::grants::HoldLimits;
 use crate::history::History;
 use crate::locks::Locks;
+use crate::machines::Machines;
 use crate::membership::{Configurations, Leaders};
 use crate::queues::Queues;
 use crate::retention::Timeline;
@@ -131,6 +132,11 @@ impl SystemState {
     /// The application's newest checkpoints.
     pub fn checkpoints(&self) -> &Checkpoints {
         &self.checkpoints
+    }
+
+    /// The input and the replicas of the applications' state machines.
+    pub fn machines(&self) -> &Machines {
+        &self.machines
     }
 
     /// Where the log begins, and its snapshot points.

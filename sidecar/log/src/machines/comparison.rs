@@ -1,0 +1,336 @@
+//! The rounds in which replicas are compared, and the verdicts that follow.
+//!
+//! A round is opened by an operation, so every member knows its index before it delivers a later entry. The round closes when all
+//! running replicas have answered, or when a member has waited long enough.
+//!
+//! A difference stops a replica only if the digests are known to be comparable. A release may compute its digest in a new way, and an
+//! application's digest may depend on the order of a map, so equality must have been seen once before inequality means anything.
+
+use super::roster::{Cause, ReplicaName, Roster, Standing, Stop, Trust};
+use super::skips::Skips;
+use crate::types::{Digest, Index};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use core::time::Duration;
+use minicbor::{Decode, Encode};
+
+/// Stands for a replica's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct Fingerprint {
+    /// True if it is made from the machine's digest. Otherwise it is made from a snapshot, and equal states may differ in it.
+    #[n(0)]
+    pub is_digest: bool,
+    /// The SHA-256.
+    #[n(1)]
+    pub hash: Digest,
+}
+
+/// What a replica has answered in a round.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Observation {
+    /// Which replica.
+    #[n(0)]
+    pub replica: ReplicaName,
+    /// It has executed the input after this index itself.
+    #[n(1)]
+    pub after: Index,
+    /// It has got this far.
+    #[n(2)]
+    pub through: Index,
+    /// The entries between those two that it has skipped as invalid.
+    #[n(3)]
+    pub skipped: Vec<Index>,
+    /// Of its state at the round's index.
+    #[n(4)]
+    pub fingerprint: Option<Fingerprint>,
+    /// The time that the fingerprint took.
+    #[n(5)]
+    pub took: Duration,
+}
+
+impl Observation {
+    pub(super) fn has_applied(&self, index: Index) -> bool {
+        self.after < index && index <= self.through && !self.skipped.contains(&index)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Round {
+    #[n(0)]
+    pub(super) id: u64,
+    #[n(1)]
+    pub(super) index: Index,
+    /// False if the round is only about skipped entries.
+    #[n(2)]
+    pub(super) has_fingerprints: bool,
+    #[n(3)]
+    observations: Vec<Observation>,
+}
+
+/// The outcome of a round, against which a replica is compared that reaches its index later.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Verdict {
+    #[n(0)]
+    pub(super) id: u64,
+    #[n(1)]
+    pub(super) index: Index,
+    /// The prevailing fingerprint of each scheme.
+    #[n(2)]
+    references: Vec<Reference>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+struct Reference {
+    /// The oldest replica's release among those that had the fingerprint.
+    #[n(0)]
+    release: String,
+    #[n(1)]
+    fingerprint: Fingerprint,
+    #[n(2)]
+    is_confirmed: bool,
+}
+
+/// A replica whose state is wrong after an index, and so are the checkpoints that it has saved since.
+#[derive(Clone, Debug)]
+pub(super) struct Divergence {
+    pub(super) replica: u64,
+    pub(super) after: Index,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Comparisons {
+    /// The id of the newest round.
+    #[n(0)]
+    pub(super) rounds: u64,
+    #[n(1)]
+    pub(super) open: Option<Round>,
+    /// Of the newest round that had fingerprints.
+    #[n(2)]
+    pub(super) verdict: Option<Verdict>,
+    /// The longest time that a fingerprint took in that round.
+    #[n(3)]
+    pub(super) cost: Duration,
+    #[n(4)]
+    pub(super) skips: Skips,
+}
+
+/// A replica's fingerprint in a round.
+#[derive(Clone, Copy)]
+struct Vote<'a> {
+    replica: &'a ReplicaName,
+    fingerprint: Fingerprint,
+}
+
+impl Comparisons {
+    /// Opens the round with this id, if it is the next one. Several members may ask for it.
+    pub(super) fn open(&mut self, id: u64, index: Index, has_fingerprints: bool) {
+        if self.open.is_none() && Some(id) == self.rounds.checked_add(1) {
+            self.rounds = id;
+            self.open = Some(Round { id, index, has_fingerprints, observations: Vec::new() });
+        }
+    }
+
+    pub(super) fn abandon_round(&mut self) {
+        self.open = None;
+    }
+
+    /// Adds an answer to the round with this id, even if that has closed.
+    pub(super) fn observe(&mut self, id: u64, own: Observation, roster: &mut Roster) -> Option<Divergence> {
+        if let Some(round) = self.open.as_mut().filter(|round| round.id == id) {
+            round.observations.retain(|earlier| earlier.replica.id != own.replica.id);
+            if roster.running().any(|(listed, _)| listed.name.id == own.replica.id) {
+                round.observations.push(own);
+            }
+            return None;
+        }
+        let verdict = self.verdict.as_ref().filter(|verdict| verdict.id == id)?;
+        verdict.judge_late(Vote { replica: &own.replica, fingerprint: own.fingerprint? }, roster)
+    }
+
+    /// Whether every running replica has answered the open round.
+    pub(super) fn is_complete(&self, roster: &Roster) -> bool {
+        self.open.as_ref().is_some_and(|round| {
+            let has_answered = |id: u64| round.observations.iter().any(|own| own.replica.id == id);
+            roster.running().all(|(listed, _)| has_answered(listed.name.id))
+        })
+    }
+
+    /// Judges the open round.
+    pub(super) fn close(&mut self, roster: &mut Roster) -> Vec<Divergence> {
+        let Some(round) = self.open.take() else { return Vec::new() };
+        let mut divergences = Vec::new();
+        let mut consistent = Vec::new();
+        for own in &round.observations {
+            let Some((cause, index)) = self.skips.contradiction(own, &round.observations) else {
+                consistent.push(own.clone());
+                continue;
+            };
+            // A release that has dropped a command is at fault. One that does not know a command yet must stay available for a rollback.
+            let appliers = round.observations.iter().filter(|other| other.has_applied(index));
+            let oldest = appliers.map(|other| roster.number_of(&other.replica.release)).min();
+            if cause == Cause::Skipped
+                && oldest.is_some_and(|oldest| oldest < roster.number_of(&own.replica.release))
+            {
+                roster.release_mut(&own.replica.release).blocked_at = Some(index);
+            }
+            roster.stop(Stop { replica: own.replica.clone(), cause, index });
+            divergences.push(Divergence { replica: own.replica.id, after: index.previous() });
+        }
+        self.skips.record(&consistent);
+        if round.has_fingerprints {
+            self.cost = consistent.iter().map(|own| own.took).max().unwrap_or_default();
+            let votes = consistent
+                .iter()
+                .filter_map(|own| Some(Vote { replica: &own.replica, fingerprint: own.fingerprint? }));
+            let references = judge(&votes.collect::<Vec<_>>(), round.index, roster, &mut divergences);
+            self.verdict = Some(Verdict { id: round.id, index: round.index, references });
+        }
+        divergences
+    }
+}
+
+/// Judges the fingerprints of a round, and returns the prevailing ones.
+fn judge(
+    votes: &[Vote<'_>],
+    index: Index,
+    roster: &mut Roster,
+    divergences: &mut Vec<Divergence>,
+) -> Vec<Reference> {
+    let mut first_with: BTreeMap<Fingerprint, &str> = BTreeMap::new();
+    for vote in votes.iter().filter(|vote| vote.fingerprint.is_digest) {
+        if let Some(other) = first_with.insert(vote.fingerprint, &vote.replica.release) {
+            note_equal_digests(other, &vote.replica.release, roster);
+        }
+    }
+    let mut by_scheme: BTreeMap<Option<u64>, Vec<Vote<'_>>> = BTreeMap::new();
+    for vote in votes {
+        by_scheme.entry(scheme(&vote.replica.release, vote.fingerprint, roster)).or_default().push(*vote);
+    }
+    let mut references = Vec::new();
+    for comparable in by_scheme.values() {
+        let reference = prevailing(comparable, roster);
+        for vote in comparable {
+            match &reference {
+                // Alone, a replica has nobody to differ from any more.
+                _ if comparable.len() == 1 => {
+                    if matches!(roster.standing(vote.replica.id), Standing::Differs(_)) {
+                        roster.set_standing(vote.replica.id, Standing::Unverified);
+                    }
+                }
+                Some(reference) => divergences.extend(reference.judge(*vote, index, roster)),
+                None => note_difference(vote.replica.id, index, roster),
+            }
+        }
+        references.extend(reference);
+    }
+    references
+}
+
+/// Fingerprints are comparable if this is equal. All snapshots count as one scheme, since their bytes never stop a replica.
+fn scheme(release: &str, fingerprint: Fingerprint, roster: &Roster) -> Option<u64> {
+    fingerprint.is_digest.then(|| roster.release(release).map_or(u64::MAX, |release| release.scheme))
+}
+
+/// The fingerprint that most replicas of the oldest release have, or after a tie, that most of all replicas have.
+fn prevailing(votes: &[Vote<'_>], roster: &Roster) -> Option<Reference> {
+    let age = |vote: &Vote<'_>| roster.number_of(&vote.replica.release);
+    let oldest = votes.iter().map(age).min()?;
+    let fingerprint =
+        plurality(votes.iter().filter(|vote| age(vote) == oldest)).or_else(|| plurality(votes.iter()))?;
+    let agreeing: Vec<&Vote<'_>> = votes.iter().filter(|vote| vote.fingerprint == fingerprint).collect();
+    let release = agreeing.iter().min_by_key(|vote| age(vote))?.replica.release.clone();
+    Some(Reference { release, fingerprint, is_confirmed: agreeing.len() > 1 })
+}
+
+fn plurality<'a>(votes: impl Iterator<Item = &'a Vote<'a>>) -> Option<Fingerprint> {
+    let mut counts: BTreeMap<Fingerprint, usize> = BTreeMap::new();
+    for vote in votes {
+        *counts.entry(vote.fingerprint).or_default() += 1;
+    }
+    let most = counts.values().max().copied()?;
+    counts.retain(|_, count| *count == most);
+    counts.pop_first().filter(|_| counts.is_empty()).map(|(fingerprint, _)| fingerprint)
+}
+
+impl Reference {
+    fn judge(&self, vote: Vote<'_>, index: Index, roster: &mut Roster) -> Option<Divergence> {
+        let ReplicaName { id, release, .. } = vote.replica;
+        if vote.fingerprint == self.fingerprint {
+            roster.set_standing(*id, Standing::Agreed(index));
+            return None;
+        }
+        let (own_age, other_age) = (roster.number_of(release), roster.number_of(&self.release));
+        let is_outweighed = own_age > other_age || own_age == other_age && self.is_confirmed;
+        let trust = |release: &str| roster.release(release).map(|release| release.trust);
+        let is_proof = self.fingerprint.is_digest
+            && trust(release) == Some(Trust::Reproducible)
+            && trust(&self.release) == Some(Trust::Reproducible);
+        if !(is_outweighed && is_proof) {
+            note_difference(*id, index, roster);
+            return None;
+        }
+        // Without this, the pod would restart, restore a checkpoint and agree, and the rollout would replace the correct pods.
+        if own_age > other_age {
+            roster.release_mut(release).blocked_at = Some(index);
+        }
+        let after = if let Standing::Agreed(agreed) = roster.standing(*id) { *agreed } else { Index(0) };
+        roster.stop(Stop { replica: vote.replica.clone(), cause: Cause::Digest, index });
+        Some(Divergence { replica: *id, after })
+    }
+}
+
+impl Verdict {
+    pub(super) fn has_references(&self) -> bool {
+        !self.references.is_empty()
+    }
+
+    fn judge_late(&self, vote: Vote<'_>, roster: &mut Roster) -> Option<Divergence> {
+        let release = &vote.replica.release;
+        let equal = self.references.iter().find(|reference| reference.fingerprint == vote.fingerprint);
+        if let Some(equal) = equal.filter(|_| vote.fingerprint.is_digest) {
+            note_equal_digests(&equal.release, release, roster);
+        }
+        let own_scheme = scheme(release, vote.fingerprint, roster);
+        let is_comparable =
+            |reference: &&Reference| scheme(&reference.release, reference.fingerprint, roster) == own_scheme;
+        self.references.iter().find(is_comparable)?.judge(vote, self.index, roster)
+    }
+}
+
+fn note_difference(replica: u64, index: Index, roster: &mut Roster) {
+    if *roster.standing(replica) != Standing::Unverified {
+        roster.set_standing(replica, Standing::Differs(index));
+    }
+}
+
+/// Two processes of these releases have computed the same digest.
+pub(super) fn note_equal_digests(one: &str, other: &str, roster: &mut Roster) {
+    for id in [one, other] {
+        let release = roster.release_mut(id);
+        if release.trust == Trust::Unknown {
+            release.trust = Trust::Reproducible;
+        }
+    }
+    let (older, newer) = by_age(one, other, roster);
+    let scheme = roster.release_mut(older).scheme;
+    let newer = roster.release_mut(newer);
+    if !newer.has_own_scheme {
+        newer.scheme = newer.scheme.min(scheme);
+    }
+}
+
+/// Two processes of these releases have computed different digests of one checkpoint, so the difference is in their digests.
+pub(super) fn note_different_digests(one: &str, other: &str, roster: &mut Roster) {
+    let (older, newer) = by_age(one, other, roster);
+    let release = roster.release_mut(newer);
+    if older == newer {
+        release.trust = Trust::Unstable;
+    } else {
+        (release.scheme, release.has_own_scheme) = (release.number, true);
+    }
+}
+
+fn by_age<'a>(one: &'a str, other: &'a str, roster: &Roster) -> (&'a str, &'a str) {
+    if roster.number_of(one) <= roster.number_of(other) { (one, other) } else { (other, one) }
+}

@@ -1,0 +1,87 @@
+//! What a member decides for the replicas that it serves: what each restores, applies, compares and saves.
+//!
+//! A [`Host`] has the sessions of one machine at one member, and a session has one replica's stream. They do no I/O and have no clock.
+//! The member calls them with a [`View`] of its applied state, and executes the [`Step`] or the action that they return.
+//!
+//! | file | content |
+//! |---|---|
+//! | `protocol` | what a replica says, and what it is told |
+//! | `host` | the sessions together, and what the member proposes for them |
+//! | `session` | the order of a session's decisions, and the delivery of entries |
+//! | `joining` | the registration of a machine, and the widening of its query |
+//! | `starting` | restores, the first checkpoint, and the test of a release |
+//! | `saving`, `comparing`, `liveness` | later checkpoints, rounds and skipped entries, and probes |
+
+mod comparing;
+mod host;
+mod joining;
+mod liveness;
+mod protocol;
+mod saving;
+mod session;
+mod starting;
+
+pub use host::{Host, SilentMembers};
+pub use protocol::{Answer, Failure, Instruction, Method, Report, Spec, State, Status, Step};
+
+use super::{Machine, Machines};
+use crate::checkpoints::{Checkpoint, Checkpoints};
+use crate::history::History;
+use crate::settings::Settings;
+use crate::terms::TermHasher;
+use crate::types::{Index, Instant, MemberId};
+
+/// What a member has applied, and knows of itself. The machines and checkpoints must be at least as new as the other fields.
+#[derive(Clone, Copy, Debug)]
+pub struct View<'a> {
+    /// The name of the machine.
+    pub name: &'a str,
+    /// All machines.
+    pub machines: &'a Machines,
+    /// All checkpoints.
+    pub checkpoints: &'a Checkpoints,
+    /// What was removed from the log.
+    pub history: &'a History,
+    /// The log's hash function.
+    pub hasher: TermHasher,
+    /// The last index that can be read.
+    pub last_index: Index,
+    /// The log's format level.
+    pub format_level: u32,
+    /// This member.
+    pub member: MemberId,
+    /// Whether it is the leader.
+    pub leads: bool,
+    /// Whether it has been without a leader for longer than an election takes.
+    pub is_cut_off: bool,
+    /// Its monotonic clock.
+    pub now: Instant,
+}
+
+impl<'a> View<'a> {
+    fn machine(&self) -> Option<&'a Machine> {
+        self.machines.get(self.name)
+    }
+
+    /// Whether the format level allows the registration of machines.
+    fn can_register(&self) -> bool {
+        self.format_level >= Settings::MACHINES_LEVEL
+    }
+
+    fn listed(&self) -> &'a [Checkpoint] {
+        self.checkpoints.get(self.name)
+    }
+
+    fn newest(&self) -> Option<Checkpoint> {
+        self.listed().last().copied()
+    }
+
+    fn valid_through(&self, index: Index) -> Index {
+        self.checkpoints.valid_through(self.name, index)
+    }
+
+    /// The log accepts no checkpoint before this index.
+    fn first_savable(&self) -> Index {
+        self.history.manifest.last_changed.max(self.history.manifest.min_reader_position())
+    }
+}

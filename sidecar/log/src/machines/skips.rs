@@ -1,0 +1,66 @@
+//! Which entries the replicas have skipped as invalid.
+//!
+//! An entry that every replica has skipped is withheld from later ones, since a newer release might apply it in a replay. Any other
+//! entry in the judged range was applied, so a replica that skips it has diverged.
+
+use super::comparison::Observation;
+use super::roster::Cause;
+use crate::types::Index;
+use alloc::collections::BTreeSet;
+use minicbor::{Decode, Encode};
+
+const MAX_SKIPPED: usize = 1_024;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Skips {
+    /// Nothing is known of the entries up to this index, unless they are in `skipped`.
+    #[n(0)]
+    known_after: Index,
+    #[n(1)]
+    judged_through: Index,
+    #[n(2)]
+    skipped: BTreeSet<Index>,
+}
+
+impl Skips {
+    pub(super) fn is_judged(&self, index: Index) -> bool {
+        index <= self.judged_through
+    }
+
+    pub(super) fn was_skipped(&self, index: Index) -> bool {
+        self.skipped.contains(&index)
+    }
+
+    pub(super) fn was_applied(&self, index: Index) -> bool {
+        index > self.known_after && self.is_judged(index) && !self.was_skipped(index)
+    }
+
+    /// The first entry at which an observation contradicts the record, or skips what one of the `others` has applied.
+    pub(super) fn contradiction(&self, own: &Observation, others: &[Observation]) -> Option<(Cause, Index)> {
+        for &index in own.skipped.iter().filter(|index| !self.was_skipped(**index)) {
+            if self.was_applied(index) || others.iter().any(|other| other.has_applied(index)) {
+                return Some((Cause::Skipped, index));
+            }
+        }
+        let applied = self.skipped.iter().find(|index| own.has_applied(**index))?;
+        Some((Cause::Applied, *applied))
+    }
+
+    /// Records what these observations, none of which has a contradiction, say of the entries that all have reached.
+    pub(super) fn record(&mut self, observations: &[Observation]) {
+        let Some(through) = observations.iter().map(|own| own.through).min() else { return };
+        if through <= self.judged_through {
+            return;
+        }
+        let after = observations.iter().map(|own| own.after).min().unwrap_or(through);
+        if after > self.judged_through {
+            self.known_after = after;
+        }
+        let skipped = observations.iter().flat_map(|own| &own.skipped);
+        self.skipped.extend(skipped.filter(|index| **index <= through && **index > self.judged_through));
+        self.judged_through = through;
+        while self.skipped.len() > MAX_SKIPPED {
+            self.known_after = self.known_after.max(self.skipped.pop_first().unwrap_or_default());
+        }
+    }
+}
