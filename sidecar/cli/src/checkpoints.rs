@@ -249,7 +249,7 @@ async fn list(List { member, output }: List) -> anyhow::Result<()> {
     }
     let mut table = table(presets::NOTHING);
     table.set_header(vec!["NAME", "INDEX", "BYTES", "HERE", "SHA-256"]);
-    for v1::ListedCheckpoint { name, checkpoint, here } in response.checkpoints {
+    for v1::ListedCheckpoint { name, checkpoint, here, .. } in response.checkpoints {
         let v1::Checkpoint { index, length, digest } = checkpoint.unwrap_or_default();
         let here = if here { "yes" } else { "no" };
         let digest = format!("{}...", hex::encode(digest).get(..16).unwrap_or_default());

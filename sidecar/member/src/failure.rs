@@ -9,6 +9,7 @@ use crate::replica::tag_index::Behind;
 use crate::storage::StorageError;
 use std::time::Duration;
 use synod_log::ApplyError;
+use synod_log::machines::MachineError;
 use synod_log::membership::ChangeRejected;
 use synod_log::sessions::IdentityRejected;
 use synod_log::settings::SettingsError;
@@ -215,6 +216,17 @@ pub fn identity_error(error: &IdentityRejected) -> Failure {
     Failure { expected_sequence, ..rejected(reason, error) }
 }
 
+fn machine_error(error: &MachineError) -> Failure {
+    let reason = match error {
+        MachineError::NotFound(_) | MachineError::UnknownRelease(_) => Reason::NotFound.of(Resource::Machine),
+        MachineError::NoTicket | MachineError::SaveObsolete => Reason::Conflict.of(Resource::Checkpoint),
+        MachineError::QueryTooLarge | MachineError::TooManyChanges | MachineError::Registering => {
+            Reason::Conflict.of(Resource::Machine)
+        }
+    };
+    rejected(reason, error)
+}
+
 fn state_error(error: &ApplyError) -> Failure {
     match error {
         ApplyError::Compacted { first } => compacted(*first, None),
@@ -232,6 +244,7 @@ fn state_error(error: &ApplyError) -> Failure {
                 .retry_after(NO_LEADER_RETRY_HINT)
         }
         ApplyError::TooManyCheckpoints => rejected(Reason::TooMany.of(Resource::Checkpoint), error),
+        ApplyError::Machine(error) => machine_error(error),
         ApplyError::LeaseLost { .. } => rejected(Reason::LeaseLost.of(Resource::Job), error),
         ApplyError::NoSuchQueue { .. } => rejected(Reason::NotFound.of(Resource::Queue), error),
         ApplyError::QueueExists { .. } => rejected(Reason::Conflict.of(Resource::Queue), error),

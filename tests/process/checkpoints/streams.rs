@@ -195,7 +195,7 @@ async fn rejections_have_reasons() {
         length: Some(1_000),
         digest: digest(&small),
         offset: 10,
-        name: String::new(),
+        ..SaveBegin::default()
     });
     assert_eq!(reason(save_parts(member, vec![skipping]).await), Reason::Interrupted.of(Resource::Transfer));
     let beyond = call(client.checkpoints().save(21, Cursor::new(small.clone())).await);
@@ -279,17 +279,6 @@ async fn cli_matches_the_api() {
         let help = binary().arg("checkpoint").args(arguments).output().unwrap();
         let help = String::from_utf8(help.stdout).unwrap();
         assert!(help.contains("--help") && help.lines().all(|line| line.len() <= 80), "{help}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn different_states_at_one_index_are_reported() {
-    let cluster = Cluster::start_formed(1).await;
-    let member = &cluster.members[0];
-    append_numbers(&member.client(), 2).await;
-    for (index, seed, conflicts) in [(1, 1, 0), (1, 1, 0), (1, 2, 1), (2, 1, 1)] {
-        member.client().checkpoints().save(index, Cursor::new(state(seed, 100))).await.unwrap();
-        assert_eq!(member.metric("synod_checkpoint_conflicts_total"), conflicts, "state {seed} at {index}");
     }
 }
 

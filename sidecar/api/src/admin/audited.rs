@@ -7,7 +7,10 @@ use synod_proto::admin::v1::admin_server::Admin;
 use synod_proto::admin::v1::backup_server::Backup;
 use synod_proto::admin::v1::local_server::Local;
 use synod_proto::admin::v1::*;
-use synod_proto::v1::{Failure, HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse};
+use synod_proto::v1::{
+    Failure, HistoryRequest, HistoryResponse, ListMachinesRequest, ListMachinesResponse, Reason,
+    StatusRequest, StatusResponse,
+};
 use tonic::{Extensions, Request, Response, Status};
 
 /// A service whose changes are recorded.
@@ -64,6 +67,7 @@ audit!(Admin {
         plan_retention(PlanRetentionRequest) -> PlanRetentionResponse;
         check_jobs(JobDeclarations) -> JobDeclarationResults;
         list_grants(ListGrantsRequest) -> ListGrantsResponse;
+        list_machines(ListMachinesRequest) -> ListMachinesResponse;
     }
     changes {
         initialize(InitializeRequest) -> InitializeResponse = "Initialize", |r| log_id(&r.cluster_id);

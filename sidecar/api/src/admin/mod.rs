@@ -46,7 +46,10 @@ use synod_proto::admin::v1::{
     ResetClockResponse, SetRetentionRequest, SetRetentionResponse, SetTieringRequest, SetTieringResponse,
     TransferLeaderRequest, TransferLeaderResponse,
 };
-use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, Resource, StatusRequest, StatusResponse};
+use synod_proto::v1::{
+    HistoryRequest, HistoryResponse, ListMachinesRequest, ListMachinesResponse, Reason, Resource,
+    StatusRequest, StatusResponse,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
@@ -268,6 +271,13 @@ impl Admin for AdminService {
     ) -> Result<Response<ListGrantsResponse>, Status> {
         let grants = grants::list(&self.shared, split_request(request).0.deadline).await?;
         Ok(Response::new(ListGrantsResponse { grants }))
+    }
+
+    async fn list_machines(
+        &self,
+        _: Request<ListMachinesRequest>,
+    ) -> Result<Response<ListMachinesResponse>, Status> {
+        Ok(Response::new(crate::service::machines::describe_all(&self.shared.handle())))
     }
 
     async fn release_grant(

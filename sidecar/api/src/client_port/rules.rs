@@ -35,6 +35,8 @@ impl Rule {
             "Consumers/RegisterConsumer" | "Consumers/AdvanceConsumer" | "Consumers/SeekConsumer" => {
                 Some(RateClass::Consumer)
             }
+            // Like a consumer's position, a replica's answers must not wait behind its own appends.
+            "Machines/ReportReplica" => Some(RateClass::Consumer),
             _ => Some(RateClass::General),
         }
     }
@@ -93,6 +95,12 @@ const RULES: &[Rule] = &[
     rule("/synod.v1.Checkpoints/DeleteCheckpoints", Some(Checkpoint), Delivery::Unary),
     rule("/synod.v1.Checkpoints/FetchCheckpoint", Some(Read), Delivery::Transfer),
     rule("/synod.v1.Checkpoints/ListCheckpoints", Some(Read), Delivery::Unary),
+    rule("/synod.v1.Machines/FollowMachine", Some(Read), Delivery::Watch),
+    rule("/synod.v1.Machines/ReportReplica", Some(Read), Delivery::Unary),
+    rule("/synod.v1.Machines/SyncReplica", Some(Read), Delivery::Unary),
+    rule("/synod.v1.Machines/AdmitCommand", Some(Append), Delivery::Unary),
+    rule("/synod.v1.Machines/ListMachines", Some(Read), Delivery::Unary),
+    rule("/synod.v1.Machines/UpdateMachine", Some(Checkpoint), Delivery::Unary),
     rule("/synod.v1.Cluster/Status", Some(Read), Delivery::Unary),
     rule("/synod.v1.Cluster/History", Some(Read), Delivery::Unary),
     rule("/synod.v1.Cluster/WatchRole", Some(Read), Delivery::Watch),

@@ -21,6 +21,7 @@ use synod_proto::v1::cluster_server::{Cluster, ClusterServer};
 use synod_proto::v1::consumers_server::{Consumers, ConsumersServer};
 use synod_proto::v1::locks_server::{Locks, LocksServer};
 use synod_proto::v1::log_server::{Log, LogServer};
+use synod_proto::v1::machines_server::{Machines, MachinesServer};
 use synod_proto::v1::queues_server::{Queues, QueuesServer};
 use synod_proto::v1::schedules_server::{Schedules, SchedulesServer};
 use synod_proto::v1::tables_server::{Tables, TablesServer};
@@ -33,7 +34,7 @@ use unbuffered::{RpcStream, streaming_response};
 const MAX_LOG_MESSAGE_BYTES: usize = 4 << 20;
 /// Largest message of the checkpoints service, in bytes: more than a chunk, so that an oversized chunk gets its own error.
 const MAX_CHECKPOINT_MESSAGE_BYTES: usize = 2 << 20;
-/// Largest message of the queues service, in bytes: more than the largest query or list of receipts.
+/// Largest message of the queues and machines services, in bytes: more than the largest query or list of receipts.
 const MAX_QUEUE_MESSAGE_BYTES: usize = 128 << 10;
 /// Largest message of the tables service, in bytes: more than the longest list of keys.
 const MAX_TABLE_MESSAGE_BYTES: usize = 128 << 10;
@@ -60,6 +61,7 @@ pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes
         CheckpointsServer::new(adapter.clone()).max_decoding_message_size(MAX_CHECKPOINT_MESSAGE_BYTES);
     let consumers = ConsumersServer::new(adapter.clone()).max_decoding_message_size(MAX_SMALL_MESSAGE_BYTES);
     let queues = QueuesServer::new(adapter.clone()).max_decoding_message_size(MAX_QUEUE_MESSAGE_BYTES);
+    let machines = MachinesServer::new(adapter.clone()).max_decoding_message_size(MAX_QUEUE_MESSAGE_BYTES);
     let locks = LocksServer::new(adapter.clone()).max_decoding_message_size(MAX_VALUE_MESSAGE_BYTES);
     let tables = TablesServer::new(adapter.clone()).max_decoding_message_size(MAX_TABLE_MESSAGE_BYTES);
     let schedules = SchedulesServer::new(adapter.clone()).max_decoding_message_size(MAX_VALUE_MESSAGE_BYTES);
@@ -72,6 +74,7 @@ pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes
         .add_service(WithErrorDetails::new(tables, shared()))
         .add_service(WithErrorDetails::new(schedules, shared()))
         .add_service(WithErrorDetails::new(checkpoints, shared()))
+        .add_service(WithErrorDetails::new(machines, shared()))
         .add_service(WithErrorDetails::new(cluster, shared()));
     standard_services::reflection_service().into_iter().fold(routes, Routes::add_service)
 }
@@ -86,6 +89,7 @@ pub(crate) fn direct_rpc(request_name: &str) -> Option<direct::Rpc> {
         (LOCKS, MAX_VALUE_MESSAGE_BYTES),
         (TABLES, MAX_TABLE_MESSAGE_BYTES),
         (SCHEDULES, MAX_VALUE_MESSAGE_BYTES),
+        (MACHINES, MAX_QUEUE_MESSAGE_BYTES),
         (CLUSTER, MAX_SMALL_MESSAGE_BYTES),
     ];
     services.into_iter().find_map(|(calls, max_request_bytes)| {
@@ -242,6 +246,18 @@ adapt! {
         let (context, parts) = split_request(request);
         checkpoint_upload::receive(&self.service, &context, parts).await.map(Response::new)
     }
+}
+
+adapt! {
+    Machines as MACHINES {
+        follow_machine(FollowMachineRequest) -> RpcStream<FollowMachineResponse> = follow_machine, streaming_response;
+        report_replica(ReportReplicaRequest) -> ReportReplicaResponse = report_replica;
+        sync_replica(SyncReplicaRequest) -> SyncReplicaResponse = sync_replica;
+        admit_command(AdmitCommandRequest) -> AdmitCommandResponse = admit_command;
+        list_machines(ListMachinesRequest) -> ListMachinesResponse = list_machines;
+        update_machine(UpdateMachineRequest) -> UpdateMachineResponse = update_machine;
+    }
+    type FollowMachineStream = RpcStream<FollowMachineResponse>;
 }
 
 adapt! {

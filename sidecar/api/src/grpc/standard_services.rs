@@ -7,7 +7,7 @@ use tonic_health::server::HealthReporter;
 use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
 
 /// The services whose health is reported; the empty name stands for the member as a whole.
-const SERVICE_NAMES: [&str; 9] = [
+const SERVICE_NAMES: [&str; 10] = [
     "",
     "synod.v1.Log",
     "synod.v1.Consumers",
@@ -16,6 +16,7 @@ const SERVICE_NAMES: [&str; 9] = [
     "synod.v1.Tables",
     "synod.v1.Schedules",
     "synod.v1.Checkpoints",
+    "synod.v1.Machines",
     "synod.v1.Cluster",
 ];
 

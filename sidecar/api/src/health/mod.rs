@@ -4,6 +4,7 @@ pub(crate) mod backup;
 mod coordination;
 mod grants;
 mod history;
+mod machines;
 mod peers;
 mod queues;
 mod tag_index;
@@ -11,6 +12,7 @@ mod tag_index;
 use super::convert;
 use super::disk_usage::DiskUsage;
 use super::service::queues::QueueStats;
+use crate::service::machines::describe_all;
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderValue, StatusCode, header};
@@ -186,6 +188,7 @@ async fn metrics(State(health): State<Health>) -> Response {
         &crate::admin::grants::usage(&running.shared).await.unwrap_or_default(),
     );
     register_replicated_state(&mut now, &report);
+    machines::register_machines(&mut now, &describe_all(&running.shared.handle()).machines);
     peers::register_peers(&mut now, &report);
     backup::register_backup(&mut now, &running.backup);
     history::register_history(&mut now, &running.shared).await;
@@ -614,11 +617,6 @@ fn register_checkpoints(registry: &mut Registry, metrics: &Metrics) {
         "checkpoints_saved",
         "Checkpoints saved through this member",
         metrics.checkpoints_saved.clone(),
-    );
-    registry.register(
-        "checkpoint_conflicts",
-        "Checkpoints saved here that replaced a different state at the same index",
-        metrics.checkpoint_conflicts.clone(),
     );
     registry.register(
         "checkpoints_damaged",

@@ -128,6 +128,12 @@ pub(super) async fn watch_locks(service: &Arc<Service>, request: ApiRequest) -> 
     }))
 }
 
+/// Sends an event for each instruction. None has an id: a replica resumes with its own position, and not with the last event.
+pub(super) async fn follow_machine(service: &Arc<Service>, request: ApiRequest) -> ApiResult {
+    let instructions = service.follow_machine(&request.context, request.message(None)?).await?;
+    Ok(response(instructions, |instruction| data(&instruction).into()))
+}
+
 /// The line that ends an event.
 fn data(message: &impl prost::Name) -> String {
     format!("data: {}\n\n", serde_json::to_string(&Json(message)).unwrap_or_default())

@@ -16,6 +16,7 @@ pub(super) enum Handler {
     WatchLock,
     WatchLocks,
     WatchTable,
+    FollowMachine,
     FetchCheckpoint,
     SaveCheckpoint,
     Openapi,

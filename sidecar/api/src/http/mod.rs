@@ -122,6 +122,7 @@ async fn handle(service: Arc<Service>, request: ApiRequest, body: Body) -> ApiRe
         Handler::WatchLock => events::watch_lock(&service, request).await,
         Handler::WatchLocks => events::watch_locks(&service, request).await,
         Handler::WatchTable => events::watch_table(&service, request).await,
+        Handler::FollowMachine => events::follow_machine(&service, request).await,
         Handler::FetchCheckpoint => checkpoints::fetch(&service, request).await,
         Handler::SaveCheckpoint => unreachable!("its body is streamed above"),
         Handler::Openapi => Ok(json_text_response(openapi::document())),

@@ -471,11 +471,13 @@ impl Member {
 
     fn start_background_tasks(&mut self, context: &Context, services: Services, metrics: Arc<Metrics>) {
         let Services { checkpoints, clients, .. } = services;
+        self.tasks.push(spawn(clients.clone().coordinate_machines(context.clone()).in_current_span()));
         self.tasks.push(spawn(clients.finish_widenings().in_current_span()));
         let worker = CheckpointWorker::new(checkpoints.clone());
         self.tasks.push(spawn(worker.run().in_current_span()));
         self.tasks.push(spawn(indexer::run(self.shared.clone()).in_current_span()));
-        self.tasks.push(spawn(sealing::run(context.clone(), self.backup.start_tier()).in_current_span()));
+        let sealer = sealing::run(context.clone(), checkpoints.clone(), self.backup.start_tier());
+        self.tasks.push(spawn(sealer.in_current_span()));
         let scrubber = Scrubber {
             checkpoints,
             shared: self.shared.clone(),

@@ -1,6 +1,7 @@
 //! Which operations of clients the audit log records.
 
 use super::RequestContext;
+use synod_log::machines::MachineAction;
 use synod_log::queues::{JobAction, QueueAction};
 use synod_log::schedules::ScheduleAction;
 use synod_log::value::{CheckpointOperation, ConsumerOperation, Operation};
@@ -25,6 +26,11 @@ fn describe(operation: &Operation) -> Option<(&'static str, String)> {
         Operation::Consumer(ConsumerOperation::Remove { name }) => ("Consumers.DeleteConsumer", name.clone()),
         Operation::Checkpoint(CheckpointOperation::Delete { name }) => {
             ("Checkpoints.DeleteCheckpoints", name.clone())
+        }
+        Operation::Machine(machine)
+            if matches!(machine.action, MachineAction::Update(_) | MachineAction::Unregister) =>
+        {
+            ("Machines.UpdateMachine", machine.name.clone())
         }
         Operation::Schedule(schedule) => match schedule.action {
             ScheduleAction::Put { .. } => ("Schedules.PutSchedule", schedule.name.clone()),

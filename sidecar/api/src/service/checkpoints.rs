@@ -1,5 +1,6 @@
 //! Saving, fetching, listing and deleting checkpoints.
 
+use super::machines::parse_ticket;
 use super::permits::Permit;
 use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
@@ -33,7 +34,7 @@ impl RequestContext {
     }
 
     /// The name that a request means. Fails unless the client may use it.
-    fn checkpoint_name(&self, name: String) -> Result<String> {
+    pub(super) fn checkpoint_name(&self, name: String) -> Result<String> {
         if name.is_empty() {
             return Ok(self.default_checkpoint_name());
         }
@@ -61,8 +62,13 @@ impl Service {
                 format!("{limit} checkpoints are already being saved by remote clients: retry later");
             failure::rejected(Reason::Backpressure, message).retry_after(BUSY_RETRY_HINT)
         })?;
-        let SaveBegin { index, length, digest, offset, name } = begin;
-        let target = SaveTarget { name: context.checkpoint_name(name)?, share: context.share() };
+        let SaveBegin { index, length, digest, offset, name, ticket, fingerprint } = begin;
+        let target = SaveTarget {
+            name: context.checkpoint_name(name)?,
+            share: context.share(),
+            ticket: parse_ticket(ticket)?,
+            fingerprint: parse_digest(&fingerprint)?,
+        };
         let announced = match (length, parse_digest(&digest)?) {
             (Some(length), Some(digest)) => {
                 Some(synod_log::value::Checkpoint { index: Index(index), length, digest })
@@ -146,6 +152,7 @@ impl Service {
         let listed = listed.into_iter().map(|listed| ListedCheckpoint {
             checkpoint: Some(to_proto(&listed.checkpoint)),
             here: listed.here,
+            valid_through: listed.valid_through.0,
             name: listed.name,
         });
         Ok(ListCheckpointsResponse { checkpoints: listed.collect() })

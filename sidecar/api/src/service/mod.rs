@@ -13,6 +13,7 @@ pub(crate) mod declarations;
 pub(crate) mod follow_up;
 mod leader_loss;
 mod locks;
+pub(crate) mod machines;
 mod permits;
 pub(crate) mod queues;
 pub(crate) mod read;
@@ -129,6 +130,7 @@ pub(crate) struct Service {
     sessions: SessionQuotas,
     disk: admission::DiskAdmission,
     dispatchers: queues::Dispatchers,
+    machines: machines::Hosts,
 }
 
 impl Service {
@@ -149,6 +151,7 @@ impl Service {
             sessions: SessionQuotas::default(),
             disk: admission::DiskAdmission::default(),
             dispatchers: queues::Dispatchers::default(),
+            machines: machines::Hosts::default(),
         }
     }
 

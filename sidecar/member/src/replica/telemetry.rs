@@ -99,8 +99,6 @@ pub struct Metrics {
     pub lock_watch_restarts: Counter,
     /// Checkpoints saved through this member.
     pub checkpoints_saved: Counter,
-    /// Those of them that replaced a different state at the same index.
-    pub checkpoint_conflicts: Counter,
     /// Bytes of checkpoints sent to peers.
     pub checkpoint_bytes_sent: Counter,
     /// Bytes of checkpoints received from peers.
@@ -156,7 +154,6 @@ impl Default for Metrics {
             watches_cut_off: Counter::default(),
             lock_watch_restarts: Counter::default(),
             checkpoints_saved: Counter::default(),
-            checkpoint_conflicts: Counter::default(),
             checkpoint_bytes_sent: Counter::default(),
             checkpoint_bytes_received: Counter::default(),
             checkpoints_damaged: Counter::default(),

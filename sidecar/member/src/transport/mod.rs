@@ -225,7 +225,7 @@ impl Context {
     }
 
     /// The members that are connected now.
-    pub(crate) fn linked_members(&self) -> Vec<MemberId> {
+    pub fn linked_members(&self) -> Vec<MemberId> {
         self.linked.lock().keys().copied().collect()
     }
 

@@ -40,6 +40,8 @@ impl Exemption {
                 LockAction::Acquire { .. } | LockAction::Renew { .. } => Exemption::Upkeep,
                 LockAction::Release(_) | LockAction::Leave(_) => Exemption::Settlement,
             },
+            // A running replica gets no input until its machine is registered, and its next checkpoint may free space.
+            Operation::Machine(_) => Exemption::Upkeep,
             Operation::Schedule(operation) if operation.action == ScheduleAction::Delete => {
                 Exemption::Release
             }

@@ -164,6 +164,8 @@ pub struct ListedCheckpoint {
     pub name: String,
     /// The checkpoint as the log names it.
     pub checkpoint: Checkpoint,
+    /// The last index for which it stands.
+    pub valid_through: Index,
     /// Whether it is on this disk.
     pub here: bool,
 }
@@ -212,11 +214,12 @@ impl Checkpoints {
     /// # Errors
     /// If the core has stopped.
     pub async fn list(&self) -> Result<Vec<ListedCheckpoint>, Error> {
-        let named = self.application().await?.checkpoints;
+        let named = &self.application().await?.checkpoints;
         let listed = named.by_name().flat_map(|(name, listed)| {
             listed.iter().map(move |&checkpoint| ListedCheckpoint {
                 name: name.to_owned(),
                 checkpoint,
+                valid_through: named.valid_through(name, checkpoint.index),
                 here: self.0.store.has(&checkpoint),
             })
         });
@@ -240,6 +243,16 @@ impl Checkpoints {
         };
         let found = found.filter(|found| digest.is_none_or(|digest| found.digest == digest));
         found.copied().ok_or(Error::Unknown)
+    }
+
+    /// Whether this disk still has a checkpoint from before `index` that the log does not list.
+    pub(crate) async fn has_garbage_before(&self, index: Index) -> bool {
+        let listed = self.shared().handle().checkpoints().borrow().states();
+        let this = self.clone();
+        let files = run_blocking(move || this.0.store.complete_files()).await;
+        files
+            .iter()
+            .any(|found| found.index < index && !listed.iter().any(|own| file::FileId::of(own) == *found))
     }
 
     /// How many of the state's bytes this member has.

@@ -10,9 +10,10 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_log::grants::Share;
+use synod_log::limits;
+use synod_log::machines::{MachineAction, MachineOperation, Ticket};
 use synod_log::membership::Configuration;
 use synod_log::value::{Checkpoint, CheckpointOperation, Operation};
-use synod_log::{Reply, limits};
 use synod_net::runtime::backoff::Backoff;
 use synod_net::runtime::blocking::run_blocking;
 use synod_paxos::status::MemberState;
@@ -39,12 +40,23 @@ pub struct SaveTarget {
     pub name: String,
     /// The grant of a remote client.
     pub share: Option<Share>,
+    /// Set if a replica was asked for this checkpoint.
+    pub ticket: Option<Ticket>,
+    /// The fingerprint of that replica's digest.
+    pub fingerprint: Option<Digest>,
 }
 
 impl SaveTarget {
     fn operation(&self, checkpoint: Checkpoint) -> Operation {
-        Operation::Checkpoint(CheckpointOperation::Save { name: self.name.clone(), checkpoint })
-            .with_grant(self.share.clone())
+        let name = self.name.clone();
+        let operation = match self.ticket.clone() {
+            Some(ticket) => {
+                let action = MachineAction::Save { checkpoint, ticket, fingerprint: self.fingerprint };
+                MachineOperation { name, action }.into()
+            }
+            None => Operation::Checkpoint(CheckpointOperation::Save { name, checkpoint }),
+        };
+        operation.with_grant(self.share.clone())
     }
 }
 
@@ -324,21 +336,10 @@ impl Checkpoints {
             return Ok(());
         }
         let handle = self.0.shared.handle();
-        let reply = tokio::select! {
+        tokio::select! {
             named = handle.propose_and_wait(target.operation(checkpoint), None) => named?,
             () = self.0.shared.stopped() => return Err(RequestError::Rejected(Rejection::OutcomeUnknown).into()),
         };
-        // Not an error: equal states may be serialized differently, as maps without an order are.
-        if reply == Reply::CheckpointReplaced {
-            self.0.metrics.checkpoint_conflicts.inc();
-            tracing::warn!(
-                name = target.name,
-                index = checkpoint.index.0,
-                digest = %checkpoint.digest,
-                "this checkpoint replaces a different state at the same index: the application's replicas have diverged, or \
-                 they do not serialize their state deterministically"
-            );
-        }
         Ok(())
     }
 

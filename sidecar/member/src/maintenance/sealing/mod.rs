@@ -28,6 +28,7 @@ pub(crate) use peer::list_files;
 pub(crate) use repair::scrub;
 pub use storage::TaskError;
 
+use crate::maintenance::checkpoints::Checkpoints;
 use crate::replica::files::tier::Tier;
 use crate::transport::Context;
 use eviction::Evictor;
@@ -35,7 +36,7 @@ use lookup::{FolderLock, LookupWorker};
 use std::sync::Arc;
 
 /// Maintains the files of each log that this process has, one after another.
-pub async fn run(context: Context, tier: Arc<dyn Tier>) {
+pub async fn run(context: Context, checkpoints: Checkpoints, tier: Arc<dyn Tier>) {
     let shared = &context.shared;
     let mut identity = shared.identity();
     let lookup_folder = FolderLock::default();
@@ -48,7 +49,7 @@ pub async fn run(context: Context, tier: Arc<dyn Tier>) {
             biased;
             () = shared.stopped() => return,
             () = handle.stopped() => {}
-            () = worker::run(&context, &handle, &evictor, &lookups) => {}
+            () = worker::run(&context, &checkpoints, &handle, &evictor, &lookups) => {}
             () = lookups.run(&handle, shared.space(), lookup_folder.clone()) => {}
             () = expired_slots::run(&handle) => {}
             () = evictor.run(&context, &handle) => {}

@@ -5,6 +5,7 @@ use super::garbage::Collector;
 use super::lookup::LookupWorker;
 use super::purge::Purger;
 use super::storage::with_storage;
+use crate::maintenance::checkpoints::Checkpoints;
 use crate::replica::driver::Handle;
 use crate::replica::log_view;
 use crate::replica::shared::Shared;
@@ -24,7 +25,13 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs until it is dropped.
-pub(super) async fn run(context: &Context, handle: &Handle, evictor: &Evictor, lookups: &LookupWorker) {
+pub(super) async fn run(
+    context: &Context,
+    checkpoints: &Checkpoints,
+    handle: &Handle,
+    evictor: &Evictor,
+    lookups: &LookupWorker,
+) {
     let (shared, store) = (&context.shared, handle.history_store());
     let (mut worker, mut collector, mut purger) =
         (Worker::default(), Collector::default(), Purger::default());
@@ -39,7 +46,9 @@ pub(super) async fn run(context: &Context, handle: &Handle, evictor: &Evictor, l
         let has_no_garbage = collector.collect(handle, shared.space()).await;
         let is_purging =
             seen.deletions.trimmed > purger.through().max(seen.progress_of(member).cleared_through);
-        if is_purging && has_no_garbage {
+        // A checkpoint from before an erasure may have what was erased.
+        let erasure = seen.removals.last_erasure.min(seen.deletions.trimmed);
+        if is_purging && has_no_garbage && !checkpoints.has_garbage_before(erasure).await {
             purger.step(handle, &seen.deletions, lookups).await;
         }
         let local = local(context, handle, member, purger.through());

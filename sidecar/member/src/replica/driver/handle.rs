@@ -23,6 +23,7 @@ use synod_log::backup::Demotion;
 use synod_log::checkpoints::Checkpoints;
 use synod_log::history;
 use synod_log::locks::HolderChanges;
+use synod_log::machines::Machines;
 use synod_log::query::TermHasher;
 use synod_log::reads::stream_cache::StreamCache;
 use synod_log::state_machine::{ApplyError, Reply, SystemState};
@@ -150,6 +151,7 @@ pub(super) struct HandleInner {
     /// The last index that the disk had when the driver started.
     pub(super) recovered_index: Index,
     pub(super) checkpoints: watch::Receiver<Checkpoints>,
+    pub(super) machines: watch::Receiver<Machines>,
     pub(super) summary: watch::Receiver<StatusSummary>,
     pub(super) reader: LogReader,
     /// Changes when repaired records have reached the disk.
@@ -443,6 +445,11 @@ impl Handle {
         self.0.checkpoints.clone()
     }
 
+    /// The same for the machines. Both may be ahead of [`Handle::position`] for a moment, and are never behind it.
+    pub fn machines(&self) -> watch::Receiver<Machines> {
+        self.0.machines.clone()
+    }
+
     /// This member's current state, and its changes.
     pub fn watch_summary(&self) -> watch::Receiver<StatusSummary> {
         self.0.summary.clone()
@@ -592,6 +599,11 @@ impl Handle {
     /// Ends the driver; pending requests fail with [`RequestError::Stopping`].
     pub fn stop(&self) {
         self.send_command(Command::Stop);
+    }
+
+    /// Whether the driver has ended.
+    pub fn has_stopped(&self) -> bool {
+        self.0.commands.is_closed()
     }
 
     /// Resolves when the driver has ended.

@@ -9,6 +9,7 @@
 //! Each iteration takes all waiting inputs, then all outputs. This batches under load: more work
 //! shares a slot, a message and a sync.
 
+mod application_watches;
 mod disk;
 mod groups;
 mod handle;
@@ -25,6 +26,7 @@ mod space;
 mod warnings;
 
 pub use crate::replica::entry_cache::{EntryCache, Position};
+use application_watches::ApplicationWatches;
 pub use groups::GroupOutcome;
 pub(crate) use handle::Command;
 use handle::HandleInner;
@@ -36,7 +38,6 @@ pub(crate) use peers::Link;
 pub use reports::{ApplicationState, BrokenLink, ClusterHistory, StatusReport, StatusSummary};
 pub use slot_reads::PageSize;
 use synod_log::appends::{Resolver, Search, Step};
-use synod_log::checkpoints::Checkpoints;
 use synod_log::encoding::DecodeError;
 use synod_log::query::TermKey;
 use synod_log::state_machine::SystemState;
@@ -169,7 +170,7 @@ pub struct Driver {
     queue_watches: Arc<queue_watches::QueueWatches>,
     lock_watches: Arc<lock_watches::LockWatches>,
     cache: Arc<EntryCache>,
-    checkpoints: watch::Sender<Checkpoints>,
+    application: ApplicationWatches,
     summary: watch::Sender<StatusSummary>,
     extents: PendingExtents,
     identity: watch::Sender<Identity>,
@@ -205,8 +206,8 @@ impl Driver {
         let node = new_node(state, readable_level)?;
         let cache = Arc::new(EntryCache::new(position, node.first_slot_index(), budget));
         cache.reset_history(node.system());
-        let checkpoints = node.system().map(|system| system.checkpoints().clone()).unwrap_or_default();
-        let checkpoints = watch::Sender::new(checkpoints);
+        let application = ApplicationWatches::default();
+        application.publish(node.system());
         let summary = watch::Sender::new(StatusSummary::of(&node, &identity));
         let healed = watch::Sender::new(0);
         let (commands, command_queue) = mpsc::unbounded_channel();
@@ -231,7 +232,8 @@ impl Driver {
             history_store: HistoryStore::open(&reader.data_dir(), budget, metrics.clone())?,
             page_cache: PageCache::new(budget.pages()),
             recovered_index: node.status(clock::now()).last_index,
-            checkpoints: checkpoints.subscribe(),
+            checkpoints: application.checkpoints.subscribe(),
+            machines: application.machines.subscribe(),
             summary: summary.subscribe(),
             reader: reader.clone(),
             healed: healed.subscribe(),
@@ -259,7 +261,7 @@ impl Driver {
             queue_watches: handle.0.queue_watches.clone(),
             lock_watches: handle.0.lock_watches.clone(),
             cache,
-            checkpoints,
+            application,
             summary,
             extents: PendingExtents { new: Vec::new(), known_through: position.slot, durable: position.slot },
             identity,
@@ -602,8 +604,8 @@ impl Driver {
 
     /// Publishes what was applied, and then responds, so that a caller with a response can read what it refers to.
     fn publish(&mut self, applied: &mut Vec<Applied>, replies: Vec<(RequestId, Reply)>) {
+        self.application.publish(self.node.system());
         self.cache.extend(applied, self.node.system());
-        self.publish_checkpoints();
         if let Some(system) = self.node.system() {
             self.queue_watches.publish(system);
             self.lock_watches.publish(system.locks());

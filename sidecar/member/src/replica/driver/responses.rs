@@ -100,13 +100,6 @@ impl Driver {
         is_trusted.then(|| synod_archive::LogView::new(genesis, system, status.trim_through))
     }
 
-    /// Publishes the checkpoints that the log names, if they have changed.
-    pub(super) fn publish_checkpoints(&self) {
-        let Some(listed) = self.node.system().map(|system| system.checkpoints()) else { return };
-        self.checkpoints
-            .send_if_modified(|published| std::mem::replace(published, listed.clone()) != *listed);
-    }
-
     pub(super) fn history(&self) -> ClusterHistory {
         self.node.system().map_or_else(ClusterHistory::default, |system| ClusterHistory {
             configurations: system.configurations().all().to_vec(),
