@@ -120,14 +120,12 @@ impl Catalog {
         CheckpointPart::all(checkpoint).find(|part| !self.contains(Name::Checkpoint(*part)))
     }
 
-    /// The part that would complete the newest of the `listed` checkpoints from `first_usable` on; `None` if there is no such
+    /// The part that would complete the newest of the `usable` checkpoints; `None` if there is no such
     /// checkpoint, or if one of them is complete. An application needs only one to start from.
-    pub(crate) fn required_part(&self, listed: &[Checkpoint], first_usable: Index) -> Option<CheckpointPart> {
+    pub(crate) fn required_part(&self, usable: &[Checkpoint]) -> Option<CheckpointPart> {
         let mut required = None;
-        for checkpoint in listed {
-            if checkpoint.index >= first_usable {
-                required = Some(self.missing_part(*checkpoint)?);
-            }
+        for checkpoint in usable {
+            required = Some(self.missing_part(*checkpoint)?);
         }
         required
     }

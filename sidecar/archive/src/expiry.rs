@@ -51,12 +51,7 @@ pub async fn expired_objects(archive: &Archive, keep: Duration) -> Result<Vec<Na
             expired.push(Name::Slots(slots));
         }
     }
-    let first_useful = first_useful_checkpoint(&catalog, &state);
-    for part in catalog.checkpoint_parts() {
-        if part.index < first_useful {
-            expired.push(Name::Checkpoint(part));
-        }
-    }
+    expired.extend(expired_checkpoints(archive, &catalog, &state).await?);
     expired.extend(replaced_history(&catalog, manifest));
     Ok(expired)
 }
@@ -77,6 +72,48 @@ fn oldest_needed_start(catalog: &Catalog, keep: Duration) -> Option<Slot> {
     let start = run.starts.into_iter().rfind(|start| *start <= oldest.base)?;
     // A replay from the genesis needs every object.
     (start > Slot(0)).then_some(start)
+}
+
+/// The parts of the checkpoints that are of no use once the archive begins with the state `oldest`.
+async fn expired_checkpoints(
+    archive: &Archive,
+    catalog: &Catalog,
+    oldest: &SystemState,
+) -> Result<Vec<Name>> {
+    let first_useful = first_useful_checkpoint(catalog, oldest);
+    let mut parts = Vec::from_iter(catalog.checkpoint_parts());
+    parts.retain(|part| part.index < first_useful || was_purged(part.index, oldest));
+    parts.retain(|part| !may_be_of_idle_machine(part.index, oldest, first_useful));
+    // A machine may have become idle after the oldest snapshot.
+    let newest =
+        catalog.snapshots().last().filter(|newest| newest.slot > oldest.applied() && !parts.is_empty());
+    if let Some(newest) = newest {
+        match archive.get_snapshot(newest).await {
+            Ok(newest) => parts.retain(|part| !may_be_of_idle_machine(part.index, &newest, first_useful)),
+            // Damage to one snapshot must not keep the other objects from expiring.
+            Err(error) if error.is_of_one_object() => parts.clear(),
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(parts.into_iter().map(Name::Checkpoint).collect())
+}
+
+/// Whether the checkpoint at `index` may have erased data, and no state from this one on lists it.
+fn was_purged(index: Index, state: &SystemState) -> bool {
+    let checkpoints = state.checkpoints();
+    // The later checkpoints of a name follow its newest one.
+    let earliest_later = checkpoints.holds().map(|(_, _, through)| through).min().unwrap_or_default();
+    index < earliest_later.min(state.history().manifest.purged_through)
+        && !checkpoints.states().iter().any(|listed| listed.index == index)
+}
+
+/// Whether the checkpoint at `index` stands for `needed` or a later index, or may yet come to, because its machine has no input.
+fn may_be_of_idle_machine(index: Index, state: &SystemState, needed: Index) -> bool {
+    let (checkpoints, removed) = (state.checkpoints(), state.history().manifest.last_changed);
+    let mut usable =
+        state.machines().all().iter().flat_map(|machine| checkpoints.usable(machine.name(), removed));
+    usable.any(|listed| listed.index == index)
+        || checkpoints.extended_to(needed).any(|extended| extended == index)
 }
 
 /// The lowest index of a checkpoint that is of use once the archive begins with the state `oldest`.

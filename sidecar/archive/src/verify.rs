@@ -342,7 +342,7 @@ impl Verifier<'_> {
         let manifest = &state.history().manifest;
         self.report_missing(manifest.files.iter().flat_map(Name::parts_of));
         for (_, listed) in state.checkpoints().required(manifest.last_changed) {
-            if let Some(part) = self.catalog.required_part(listed, manifest.last_changed) {
+            if let Some(part) = self.catalog.required_part(listed) {
                 let name = Name::Checkpoint(part);
                 self.report.failures.push((name, Error::Missing(self.archive.label(name))));
             }

@@ -367,13 +367,15 @@ impl<S: Sink> Restore<S> {
         if trimmed == Index(0) {
             return BTreeMap::new();
         }
-        let is_usable = |checkpoint: &Checkpoint| {
-            (trimmed..=state.last_index()).contains(&checkpoint.index)
+        let is_usable = |name: &str, checkpoint: &Checkpoint| {
+            (trimmed..=state.last_index())
+                .contains(&state.checkpoints().valid_through(name, checkpoint.index))
                 && self.catalog.missing_part(*checkpoint).is_none()
         };
         let mut needed = replay.substitutes.clone();
         needed.retain(|name, substitute| {
-            is_usable(substitute) && !state.checkpoints().get(name).iter().any(is_usable)
+            is_usable(name, substitute)
+                && !state.checkpoints().get(name).iter().any(|own| is_usable(name, own))
         });
         needed
     }
@@ -483,8 +485,10 @@ impl<S: Sink> Restore<S> {
         }
         for (name, own) in listed.required(trimmed) {
             let candidates = || own.iter().chain(substitutes.get(name));
-            let can_start = candidates()
-                .any(|checkpoint| checkpoint.index >= trimmed && self.checkpoints.contains(checkpoint));
+            let can_start = candidates().any(|checkpoint| {
+                listed.valid_through(name, checkpoint.index) >= trimmed
+                    && self.checkpoints.contains(checkpoint)
+            });
             if !can_start
                 && let Some(error) = candidates().rev().find_map(|checkpoint| errors.remove(checkpoint))
             {

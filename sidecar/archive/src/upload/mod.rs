@@ -181,15 +181,16 @@ impl Uploader {
     fn checkpoint_limit(&self, view: &LogView) -> Option<Index> {
         let mut limit = Index(u64::MAX);
         inject!(ArchivedWithoutCheckpoint, return Some(limit));
-        for (_, listed) in view.checkpoints.by_name() {
+        for (name, listed) in view.checkpoints.by_name() {
+            let valid_through = |own: &Checkpoint| view.checkpoints.valid_through(name, own.index);
             // The log no longer waits for a name that has exceeded its retention hold, so the archive does not either.
-            if listed.last().is_some_and(|newest| newest.index < view.trim_limit) {
+            if listed.last().is_some_and(|newest| valid_through(newest) < view.trim_limit) {
                 limit = limit.min(view.trim_limit);
                 continue;
             }
             // Only listed checkpoints count. Any other in the archive may be that of another branch.
             let newest_archived = listed.iter().rfind(|own| self.catalog.missing_part(**own).is_none())?;
-            limit = limit.min(newest_archived.index);
+            limit = limit.min(valid_through(newest_archived));
         }
         Some(limit)
     }
@@ -235,7 +236,7 @@ impl Uploader {
         }
         let removed = view.manifest.last_changed;
         for (_, listed) in view.checkpoints.required(removed) {
-            if let Some(part) = self.catalog.required_part(listed, removed) {
+            if let Some(part) = self.catalog.required_part(listed) {
                 return Some(Name::Checkpoint(part));
             }
         }
@@ -357,19 +358,20 @@ impl Uploader {
     fn next_checkpoint_part(&self, view: &LogView) -> Option<CheckpointPart> {
         let mut candidates = Vec::new();
         for checkpoint in view.checkpoints.states() {
+            let reach = view.checkpoints.reach(&checkpoint);
             // No application can start from a checkpoint if entries after it have been removed.
-            if checkpoint.index < view.manifest.last_changed || self.unavailable.contains(&checkpoint) {
+            if reach < view.manifest.last_changed || self.unavailable.contains(&checkpoint) {
                 continue;
             }
             let Some(part) = self.catalog.missing_part(checkpoint) else { continue };
             let is_newest = view.checkpoints.is_newest(&checkpoint);
             // A name that has exceeded its retention hold must not delay the trim by saving again and again.
-            let is_overdue = is_newest && checkpoint.index < view.trim_limit;
+            let is_overdue = is_newest && reach < view.trim_limit;
             if is_overdue && self.missing_snapshot(view).is_some() {
                 continue;
             }
             let is_begun = part.bytes().start > 0;
-            let hold_on_trim = is_newest.then_some(std::cmp::Reverse(checkpoint.index));
+            let hold_on_trim = is_newest.then_some(std::cmp::Reverse(reach));
             let priority = (!is_overdue, is_begun, hold_on_trim, checkpoint.index);
             candidates.push((priority, part));
         }
