@@ -2,7 +2,8 @@
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use synod_client::Query;
+use synod_client::{Query, QueryItem};
+use synod_proto::v1;
 
 /// Selects the entries that match every option that is given.
 #[derive(Clone, Debug, Args)]
@@ -54,5 +55,27 @@ impl Filter {
         }
         let query = query.unwrap_or_else(Query::all);
         self.categories.iter().map(|category| query.clone().in_category(category)).reduce(Query::or)
+    }
+}
+
+/// Converts a query to the API's message.
+pub(super) fn to_wire(query: &Query) -> v1::Query {
+    let items = query.items().iter().cloned();
+    let items =
+        items.map(|QueryItem { types, tags, categories, .. }| v1::QueryItem { types, tags, categories });
+    v1::Query { items: items.collect() }
+}
+
+/// Describes a query in words, such as `type paid or refunded, category order`.
+pub(super) fn describe_query(query: &v1::Query) -> String {
+    let item = |item: &v1::QueryItem| {
+        let types = Some(format!("type {}", item.types.join(" or "))).filter(|_| !item.types.is_empty());
+        let tags = item.tags.iter().map(|tag| format!("tag {tag}"));
+        let categories = item.categories.iter().map(|category| format!("category {category}"));
+        Vec::from_iter(types.into_iter().chain(tags).chain(categories)).join(", ")
+    };
+    match query.items.as_slice() {
+        [] => "every entry".to_owned(),
+        items => Vec::from_iter(items.iter().map(item)).join("; or "),
     }
 }

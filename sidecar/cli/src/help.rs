@@ -7,7 +7,7 @@ use clap::Command;
 pub(super) const CONNECTION: &str = "Connection";
 
 /// The first page of the help.
-const ROOT_TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n{subcommands}\n\n\
+const ROOT_TEMPLATE: &str = "{about-with-newline}{usage-heading} {usage}\n\n{subcommands}\n\n\
                              `synod COMMAND --help` describes a command. --version prints the version.";
 
 /// Every visible command of `admin`, under its heading.
@@ -124,9 +124,9 @@ mod tests {
     #[test]
     fn only_generic_verbs_name_several_commands() {
         // Each does the same to the thing that its parent command names.
-        const GENERIC: [&str; 12] = [
+        const GENERIC: [&str; 13] = [
             "backup", "delete", "get", "list", "pause", "put", "restore", "resume", "run", "save", "status",
-            "watch",
+            "update", "watch",
         ];
         let mut seen = BTreeSet::new();
         for command in tree(&crate::command()) {

@@ -22,6 +22,7 @@ mod help;
 mod lock;
 mod logging;
 mod loopback;
+mod machine;
 mod offline;
 mod output;
 mod proxy;
@@ -91,6 +92,9 @@ enum Command {
     /// Read, write and watch the rows of a key-value table.
     #[command(subcommand)]
     Table(table::Command),
+    /// Show replicated state machines and their replicas.
+    #[command(subcommand)]
+    Machine(machine::Command),
     /// Save and fetch the application's state at an index.
     #[command(subcommand)]
     Checkpoint(checkpoints::Command),
@@ -212,6 +216,7 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Append(options) => append::append(options).await,
         Command::Read(options) => entries::read(options).await,
         Command::Stream(command) => streams::run(command).await,
+        Command::Machine(command) => machine::run(command).await,
         Command::Checkpoint(command) => checkpoints::run(command).await,
         Command::Consumer(command) => consumers::run(command).await,
         Command::Queue(command) => queue::run(command).await,

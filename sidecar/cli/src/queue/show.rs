@@ -3,27 +3,15 @@
 use crate::Format;
 use crate::connect::rpc;
 use crate::failure::print_line;
+use crate::filter::{describe_query, to_wire};
 use crate::output::print_response;
 use crate::status::{print, table};
 use comfy_table::presets;
 use humantime::format_duration;
 use std::time::Duration;
-use synod_client::{Client, Query, QueryItem, QueueStatus};
+use synod_client::{Client, QueueStatus};
 use synod_proto::v1::queues_client::QueuesClient;
 use synod_proto::v1::{GetQueueRequest, ListQueuesRequest};
-
-fn describe_query(query: &Query) -> String {
-    let item = |item: &QueryItem| {
-        let types = Some(format!("type {}", item.types.join(" or "))).filter(|_| !item.types.is_empty());
-        let tags = item.tags.iter().map(|tag| format!("tag {tag}"));
-        let categories = item.categories.iter().map(|category| format!("category {category}"));
-        Vec::from_iter(types.into_iter().chain(tags).chain(categories)).join(", ")
-    };
-    match query.items() {
-        [] => "every entry".to_owned(),
-        items => Vec::from_iter(items.iter().map(item)).join("; or "),
-    }
-}
 
 /// The age of the oldest unfinished job by this machine's clock, in whole seconds.
 fn oldest_age(queue: &QueueStatus) -> String {
@@ -82,7 +70,7 @@ pub(super) async fn one(client: &Client, name: String, output: Format) -> anyhow
     let [lease, backoff, max_backoff] = [queue.lease, queue.backoff, queue.max_backoff].map(format_duration);
     let rows = [
         ("name", Some(queue.name.clone())),
-        ("jobs", Some(describe_query(&queue.query))),
+        ("jobs", Some(describe_query(&to_wire(&queue.query)))),
         ("order by", queue.order_by.clone()),
         ("max per group", queue.order_by.as_ref().map(|_| queue.max_per_group.to_string())),
         ("dead letter type", queue.dead_letter_type.clone()),
