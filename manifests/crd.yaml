@@ -2475,6 +2475,90 @@ spec:
               selector:
                 description: Label selector of the pods, for `/scale`.
                 type: string
+              stateMachines:
+                description: The application's replicated state machines and their replicas, as the leader last reported.
+                nullable: true
+                properties:
+                  machines:
+                    description: At most 32 machines, by name. If there are more, those with a replica that has stopped or differs are preferred.
+                    items:
+                      description: A replicated state machine.
+                      properties:
+                        blockedReleases:
+                          description: The releases that may not start, because they have diverged from an older one.
+                          items:
+                            type: string
+                          type: array
+                        checkpointIndex:
+                          description: The index of its newest checkpoint.
+                          format: int64
+                          nullable: true
+                          type: integer
+                        checkpointTime:
+                          description: When a replica saved that checkpoint. A machine without new commands needs no newer one.
+                          format: date-time
+                          nullable: true
+                          type: string
+                        name:
+                          description: Its name, which is also that of its checkpoints.
+                          type: string
+                        omittedReplicas:
+                          description: The number of its replicas that are not listed.
+                          format: int64
+                          nullable: true
+                          type: integer
+                        query:
+                          default: ''
+                          description: The entries that are its commands, in words. A long query is shortened.
+                          type: string
+                        replicas:
+                          description: Its replicas, the worst state first. All machines together list at most 64.
+                          items:
+                            description: A replica of a state machine.
+                            properties:
+                              lag:
+                                default: 0
+                                description: The number of indexes by which it is behind; 0 while it keeps up.
+                                format: int64
+                                type: integer
+                              pod:
+                                description: Its pod; for a remote replica, its grant, a slash and its host name.
+                                type: string
+                              reason:
+                                description: 'Unless it has agreed: why, and what to do.'
+                                nullable: true
+                                type: string
+                              release:
+                                description: Identifies the application's code.
+                                type: string
+                              state:
+                                description: What the comparisons say of it.
+                                enum:
+                                - Stopped
+                                - Differs
+                                - Unverified
+                                - Agreed
+                                type: string
+                            required:
+                            - pod
+                            - release
+                            - state
+                            type: object
+                          type: array
+                      required:
+                      - name
+                      type: object
+                    type: array
+                  omittedMachines:
+                    description: The number of machines that are not listed.
+                    format: int64
+                    nullable: true
+                    type: integer
+                  unchecked:
+                    description: Set if the log's format level is too low to compare replicas. It says how to raise the level.
+                    nullable: true
+                    type: string
+                type: object
               targetReplicas:
                 description: The number of members that the operator works towards, without the spare of a migration. Hibernation does not change it.
                 format: int32

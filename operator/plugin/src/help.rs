@@ -5,7 +5,7 @@ use clap::{Command, CommandFactory};
 use super::Arguments;
 
 /// The first page of the help.
-const ROOT_TEMPLATE: &str = "{about-with-newline}\n{usage-heading} {usage}\n\n{subcommands}\n\n\
+const ROOT_TEMPLATE: &str = "{about-with-newline}{usage-heading} {usage}\n\n{subcommands}\n\n\
                              Start with `kubectl synod status NAME`; `kubectl get paxos` lists the names.";
 
 /// Returns the definition of the command line.

@@ -10,6 +10,7 @@ mod entries;
 mod help;
 mod inject;
 mod kubectl;
+mod machines;
 mod preview;
 #[cfg(test)]
 #[path = "../../../tests/repository/quoted_commands.rs"]
@@ -89,6 +90,10 @@ enum Command {
     ///
     /// Example: kubectl synod table orders -- get config theme
     Table(MemberCommand),
+    /// Show replicated state machines and their replicas
+    ///
+    /// Example: kubectl synod machine orders list
+    Machine(MemberCommand),
     /// Serve a web UI on this machine
     ///
     /// It prints the address to open, and runs until Ctrl-C. Nothing is deployed. It is read-only without --allow-actions.
@@ -308,6 +313,7 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
         Command::Schedule(command) => command.run("schedule"),
         Command::Lock(command) => command.run("lock"),
         Command::Table(command) => command.run("table"),
+        Command::Machine(command) => command.run("machine"),
         Command::Ui(ui) => ui.run(),
         Command::Plan(preview) => preview.run(),
         Command::Convert(convert) => convert.run(),
@@ -353,7 +359,8 @@ fn status(args: &ClusterArgs) -> Result<String, PluginError> {
         "cluster": { "spec": object["spec"], "status": object["status"] },
         "members": responses_by_pod(&responses),
     });
-    Ok(args.output.render(|| tables::status(&object, &responses), &all))
+    let machines = machines::describe(&args.cluster.name, &object["status"]);
+    Ok(args.output.render(|| tables::status(&object, &responses) + &machines, &all))
 }
 
 /// The responses as JSON, by pod.

@@ -17,7 +17,7 @@ pub(super) fn table() -> Table {
 }
 
 /// A table that splits no cell, so that ids can be copied; wide if names are long.
-fn unwrapped_table() -> Table {
+pub(super) fn unwrapped_table() -> Table {
     let mut table = table();
     table.set_content_arrangement(ContentArrangement::Disabled);
     table

@@ -3,9 +3,8 @@
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::tables;
 use super::tables::Response;
-use super::{Cluster, ClusterArgs, PluginError};
+use super::{Cluster, ClusterArgs, PluginError, machines, tables};
 use synod_operator::crd::Reason;
 
 /// The page that explains every reason. Its advice is what this command prints.
@@ -103,7 +102,7 @@ fn find_problems(object: &Value, responses: &[Response]) -> Value {
         "ready": !tables::is_unreconciled(object) && tables::condition(status, "Ready").is_some_and(|c| c["status"] == "True"),
         "troubles": problems, "operation": status["operation"], "members": members.collect::<Vec<_>>(),
         "leftoverPVCs": status["leftoverPVCs"], "clusterId": status["clusterId"], "backup": status["backup"],
-        "restore": status["restore"], "demotion": status["demotion"],
+        "restore": status["restore"], "demotion": status["demotion"], "stateMachines": status["stateMachines"],
     })
 }
 
@@ -134,7 +133,8 @@ fn format_problems(name: &str, found: &Value, now: Timestamp) -> String {
     let word = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     let (problems, members) = (list("troubles"), list("members"));
     let mut text = String::new();
-    if problems.is_empty() && members.is_empty() {
+    let replicas = machines::explain(name, found);
+    if problems.is_empty() && members.is_empty() && replicas.is_empty() {
         text.push_str(&format!("{name} is as desired, and waits for nothing.\n"));
     }
     for problem in &problems {
@@ -145,6 +145,7 @@ fn format_problems(name: &str, found: &Value, now: Timestamp) -> String {
             text.push_str(&format!("  What helps: {help}\n"));
         }
     }
+    text.push_str(&replicas);
     text.push_str(&tables::succession_lines(found));
     let (backup, is_down) =
         (&found["backup"], problems.iter().any(|problem| problem["condition"] == "Available"));

@@ -15,6 +15,7 @@ mod changes;
 mod classes;
 mod history;
 mod jobs;
+mod machines;
 mod metadata;
 mod raw;
 mod recovery;
@@ -44,6 +45,7 @@ pub use jobs::{
     Declaration, DeclarationState, JobsStatus, MissedTicks, OnDeadLetter, Queue, QueueStart, Schedule,
     ScheduleEntry, StartPosition,
 };
+pub use machines::{MachineStatus, MachinesStatus, ReplicaState, ReplicaStatus};
 pub use metadata::CustomMetadata;
 pub use raw::{PodTemplate, RawObject, Resources};
 pub use recovery::{

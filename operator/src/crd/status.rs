@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantArray};
 
 use super::{
-    AccessStatus, BackupStatus, ChangesStatus, Demotion, HistoryStatus, JobsStatus, RestoreStatus,
-    RetentionStatus,
+    AccessStatus, BackupStatus, ChangesStatus, Demotion, HistoryStatus, JobsStatus, MachinesStatus,
+    RestoreStatus, RetentionStatus,
 };
 
 /// The observed state of a cluster.
@@ -128,6 +128,10 @@ pub struct PaxosClusterStatus {
     /// The state of `spec.queues` and `spec.schedules`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub jobs: Option<JobsStatus>,
+
+    /// The application's replicated state machines and their replicas, as the leader last reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state_machines: Option<MachinesStatus>,
 
     /// What is on the volumes and what is in the archive, if the log is tiered.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -17,7 +17,7 @@ use synod_proto::admin::v1::{
     JobDeclarations, JoinRequest, PlanRecoveryRequest, PlanRecoveryResponse, RecoverRequest, RenewRequest,
     SpecRecord, TransferLeaderRequest,
 };
-use synod_proto::v1::{Failure, Reason, Resource, StatusRequest};
+use synod_proto::v1::{Failure, ListMachinesRequest, ListMachinesResponse, Reason, Resource, StatusRequest};
 
 use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity};
 
@@ -157,6 +157,8 @@ pub enum MemberRequest {
     },
     /// Requests the content of its volume.
     InspectVolume,
+    /// Requests the state machines and their replicas.
+    ListMachines,
     /// Requests the state of its backup and restore.
     BackupStatus,
     /// Has it list the archives in a directory.
@@ -194,6 +196,8 @@ pub enum MemberResponse {
     Archives(ArchiveListing),
     /// The state of declared queues and schedules.
     Jobs(JobDeclarationResults),
+    /// The state machines and their replicas.
+    Machines(ListMachinesResponse),
     /// The request succeeded.
     Done,
 }
@@ -314,6 +318,11 @@ async fn inspect_volume(mut client: AdminClient) -> Result<MemberResponse, Membe
     }))
 }
 
+async fn list_machines(mut client: AdminClient) -> Result<MemberResponse, MemberError> {
+    let response = client.list_machines(with_timeout(ListMachinesRequest::default(), STATUS_TIMEOUT)).await;
+    Ok(MemberResponse::Machines(response.map_err(rpc_error("ListMachines"))?.into_inner()))
+}
+
 async fn renew(
     mut client: AdminClient,
     member: MemberId,
@@ -333,6 +342,7 @@ async fn dispatch(
     match member_request {
         MemberRequest::Status => return status(client, target).await,
         MemberRequest::InspectVolume => return inspect_volume(client).await,
+        MemberRequest::ListMachines => return list_machines(client).await,
         MemberRequest::BackupStatus => return backup::status(channel).await.map(MemberResponse::Backup),
         MemberRequest::ListArchives(at) => {
             return backup::list(channel, &at).await.map(MemberResponse::Archives);

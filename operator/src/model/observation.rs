@@ -9,6 +9,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
+use synod_proto::v1::ListMachinesResponse;
 use synod_types::ParseError;
 pub use synod_types::{Ballot, MemberState};
 use uuid::Uuid;
@@ -68,6 +69,8 @@ pub struct Observed {
     pub backups: BTreeMap<u32, BackupReport>,
     /// The archives that decide how a new log is created.
     pub archives: ArchiveListings,
+    /// The leader's list of state machines; `None` if no leader has sent one. Only the status uses it.
+    pub machines: Option<ListMachinesResponse>,
     /// Why the other members are unreachable, by ordinal.
     pub unreachable: BTreeMap<u32, String>,
     /// The unreachable members that cannot start because their disks are full.

@@ -5,6 +5,7 @@ mod backup;
 mod convert;
 mod events;
 pub mod installation;
+mod machines;
 mod members;
 mod nodes;
 mod objects;
@@ -128,6 +129,7 @@ pub async fn observe(
         reports,
         backups: BTreeMap::new(),
         archives: Default::default(),
+        machines: None,
         unreachable,
         disk_full,
         budget,

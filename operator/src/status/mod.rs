@@ -10,6 +10,7 @@ mod condition_value;
 mod conditions;
 mod history;
 mod jobs;
+mod machines;
 mod restore;
 #[cfg(test)]
 mod tests;
@@ -79,6 +80,7 @@ pub fn compose(
     status.backup = backup::backup_status(&view);
     status.history = history::history_status(&view, &status);
     status.demotion = backup::demotion(&view);
+    status.state_machines = machines::machines_status(observed);
     let count = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
     status.replicas = count(observed.pods.len());
     status.ready_replicas = count(observed.pods.values().filter(|p| p.ready && !p.deleting).count());
@@ -274,6 +276,7 @@ fn without_positions(status: &PaxosClusterStatus) -> PaxosClusterStatus {
         (history.local_bytes, history.remote_bytes, history.unverified_bytes) = (0, 0, 0);
     }
     backup::remove_positions(&mut status);
+    machines::remove_positions(&mut status);
     for member in &mut status.members {
         member.chosen_through = None;
         member.applied_index = None;

@@ -99,6 +99,8 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     let outcome = result.as_ref().cloned().unwrap_or(Outcome::Nothing);
     observation.observed.awaits_rollout_slot = ctx.awaits_rollout_slot(&desired.name.uid);
     observation.observed.publication = ctx.publication(&desired.name.uid);
+    // This comes after the step, which a slow leader must not delay.
+    observation.add_machines(ctx, &desired).await;
 
     // Status. Never write it from cached reads: it would keep reporting health while a watch lags.
     let mut status = status::compose(&desired, &observation.observed, &plan, &outcome, &rejections);

@@ -53,6 +53,7 @@ pub(crate) fn empty_observation() -> Observed {
         erasure_override: None,
         backups: BTreeMap::new(),
         archives: Default::default(),
+        machines: None,
         status: PaxosClusterStatus::default(),
         set: None,
         pods: Default::default(),

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use synod_operator::model::names::{ClusterId, MemberId};
 use synod_operator::model::observation::{Config, ConfigMember, MemberState};
 use synod_operator::model::settings::{Policy, Settings, VersionedSettings};
+use synod_proto::v1::ListMachinesResponse;
 use uuid::Uuid;
 
 pub use backup::Backups;
@@ -212,6 +213,10 @@ pub struct Members {
     pub data_bytes: u64,
     /// Names of the pods whose members cannot fetch a checkpoint.
     pub lacking_checkpoint: BTreeSet<String>,
+    /// The state machines that each member reports.
+    pub machines: ListMachinesResponse,
+    /// The error with which members answer a request for the machines.
+    pub machines_error: Option<tonic::Code>,
     /// Pods that the operator cannot reach.
     pub unreachable: BTreeSet<String>,
     /// Time until a configuration is in force, in milliseconds.

@@ -49,11 +49,16 @@ pub enum Call {
 }
 
 impl Call {
-    /// Whether it reads the declarations or writes the operator's record. Such a request takes no simulated time.
+    /// Whether it reads the declarations or the machines, or writes the operator's record. Such a request takes no simulated time.
     pub(crate) fn is_of_review(&self) -> bool {
         matches!(
             self,
-            Call::Member { request: MemberRequest::CheckJobs(_) | MemberRequest::PutRecord(..), .. }
+            Call::Member {
+                request: MemberRequest::CheckJobs(_)
+                    | MemberRequest::ListMachines
+                    | MemberRequest::PutRecord(..),
+                ..
+            }
         )
     }
 }

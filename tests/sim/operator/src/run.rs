@@ -427,6 +427,7 @@ impl Run {
             request,
             MemberRequest::Status
                 | MemberRequest::InspectVolume
+                | MemberRequest::ListMachines
                 | MemberRequest::BackupStatus
                 | MemberRequest::ListArchives(_)
                 | MemberRequest::CheckJobs(_)

@@ -18,6 +18,13 @@ impl Members {
         MemberResponse::Volume(VolumeReport { data_bytes: self.data_bytes, missing_files })
     }
 
+    fn list_machines(&self) -> Result<MemberResponse, MemberError> {
+        match self.machines_error {
+            Some(code) => Err(rejected("ListMachines", code, "")),
+            None => Ok(MemberResponse::Machines(self.machines.clone())),
+        }
+    }
+
     /// Handles a request to the member at an address.
     ///
     /// # Errors
@@ -37,6 +44,7 @@ impl Members {
         match request {
             MemberRequest::Status => return Ok(MemberResponse::Report(Box::new(self.report(now, &uid)))),
             MemberRequest::InspectVolume => return Ok(self.inspect_volume(pod)),
+            MemberRequest::ListMachines => return self.list_machines(),
             MemberRequest::Initialize { cluster, members, settings } => {
                 let genesis = Genesis { cluster: *cluster, members: members.clone(), settings: *settings };
                 self.initialize(&uid, genesis)?;

@@ -363,6 +363,7 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
         | MemberRequest::CheckJobs(_)
         | MemberRequest::PutRecord(..)
         | MemberRequest::InspectVolume
+        | MemberRequest::ListMachines
         | MemberRequest::BackupStatus
         | MemberRequest::ListArchives(_) => return None,
         MemberRequest::Restore(_) => format!("restore {at}"),

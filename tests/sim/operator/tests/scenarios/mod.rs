@@ -7,6 +7,7 @@ mod budget;
 mod certificates;
 mod changes;
 mod deletion;
+mod machines;
 mod membership;
 mod migration;
 mod nodes;
