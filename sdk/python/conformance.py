@@ -11,12 +11,13 @@ import base64
 import functools
 import hashlib
 import inspect
+import io
 import json
 import operator
 import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import asdict
 from datetime import datetime, timezone
 from itertools import count
@@ -45,46 +46,47 @@ KINDS = {
 
 
 class Store(Machine):
-    """Keys and values. A command is {"set": [key, value]} or {"delete": key}; its result is the value before."""
+    """Keys and values, with the commands and quirks that the suite asks for. A command's result is the value before."""
 
-    def __init__(self):
-        self.values = {}
+    def __init__(self, log: synod.Client, args: dict):
+        self.log, self.quirk, self.values = log, args.get("quirk"), {}
+        self.is_streamed = args.get("streamed")
+        if args.get("digest"):
+            self.digest = lambda: json.dumps(self.values, sort_keys=True)
+        if args.get("scratch"):
+            self.scratch = lambda: Store(log, args)
+        if self.is_streamed:
+            self.restore_from = lambda stream: self.restore(stream.read())
 
     def apply(self, entry):
+        if entry.tombstone:
+            self.values[entry.tags[0]] = "ended"
+            return None
         try:
             command = json.loads(entry.payload)
         except (ValueError, RecursionError) as error:
             raise InvalidEntryError(f"not JSON: {error}") from None
         match command:
             case {"set": [str(key), value]}:
-                before, self.values[key] = self.values.get(key), value
+                before, self.values[key] = self.values.get(key), value.upper() if self.quirk == "upper_case" else value
                 return before
-            case {"delete": str(key)}:
+            case {"delete": str(key)} if self.quirk != "skips_delete":
                 return self.values.pop(key, None)
+            case {"fail": key}:
+                self.values[key] = "half"
+                raise RuntimeError("the command asks for a failure")
+            case {"tail": _}:
+                self.log.tail()
+                return None
         raise InvalidEntryError("neither set nor delete")
 
     def snapshot(self):
-        return json.dumps(self.values).encode()
+        prefix = b"#" if self.quirk in ("new_format", "broken_snapshot") else b""
+        state = prefix + json.dumps(self.values).encode()
+        return io.BytesIO(state) if self.is_streamed else state
 
     def restore(self, state):
-        self.values = json.loads(state)
-
-
-class TestStore(Store):
-    """The store, with the two commands that the suite adds."""
-
-    def __init__(self, log: synod.Client):
-        super().__init__()
-        self.log = log
-
-    def apply(self, entry):
-        if entry.payload.startswith(b'{"fail"'):
-            self.values[json.loads(entry.payload)["fail"]] = "half"
-            raise RuntimeError("the command asks for a failure")
-        if entry.payload.startswith(b'{"tail"'):
-            self.log.tail()
-            return None
-        return super().apply(entry)
+        self.values = json.loads(state.removeprefix(b"#") if self.quirk == "new_format" else state)
 
 
 class RecordingModel:
@@ -368,7 +370,8 @@ class Adapter:
         self._events = []
         self._clients[None].on_connection(self._events.append)
         self._streams, self._next_stream = {}, count(1)
-        self._replica = self._worker = None
+        self._replicas, self._status_changes, self._typed_proposals = {}, {}, asyncio.Lock()
+        self._worker = None
         self._jobs, self._locks, self._watches = {}, {}, {}
 
     def _log(self, args):
@@ -384,7 +387,8 @@ class Adapter:
         return {**guards, "lock": self._locks.get(args["lock"])} if "lock" in args else guards
 
     def _machine(self, args):
-        return self._replica if uses_aio(args) else self._replica._blocking
+        replica = self._replicas[args.get("replica", "")]
+        return replica if uses_aio(args) else replica._blocking
 
     async def _close(self):
         for log in self._clients.values():
@@ -776,21 +780,34 @@ class Adapter:
 
     async def machine_start(self, args):
         log = self._clients[args.get("client")]
-        store, given = TestStore(log._blocking), options(args, "checkpoint_every", "checkpoint_interval_ms")
+        store, changes = Store(log._blocking, args), []
+        given = options(args, "checkpoint_every", "checkpoint_interval_ms", "query", "tombstones", "release")
+        given["on_status"] = changes.append
         given["checkpoint_name"] = args.get("name")
         if "index" in args:
             given["position"] = (args["log_id"], args["index"])
         if "position_time" in args:
             given["position_time"] = datetime.fromisoformat(args["position_time"].replace("Z", "+00:00"))
         if uses_aio(args):
-            self._replica = await AsyncReplica.start(log, store, **given)
+            replica = await AsyncReplica.start(log, store, **given)
         else:
-            self._replica = AsyncReplica(await invoke(args, Replica, log._blocking, store, **given), log._connection)
-        return {"checkpoint": self._replica.checkpoint}
+            replica = AsyncReplica(await invoke(args, Replica, log._blocking, store, **given), log._connection)
+        name = args.get("replica", "")
+        self._replicas[name], self._status_changes[name] = replica, changes
+        return {"checkpoint": replica.checkpoint}
 
     async def machine_propose(self, args):
-        command = buffer(json.dumps(args["command"]))
-        return {"result": await invoke(args, self._machine(args).propose, command, **options(args, "key"))}
+        command, given = buffer(json.dumps(args["command"])), options(args, "key", "type", "tags")
+        # Threads have no order. So a blocking caller whose typed command may wait for admission makes one call at a time.
+        async with self._typed_proposals if "type" in args and not uses_aio(args) else nullcontext():
+            return {"result": await invoke(args, self._machine(args).propose, command, **given)}
+
+    async def machine_status(self, args):
+        replica = self._machine(args)
+        if args.get("wait"):
+            await invoke(args, replica.wait_until_current, **options(args))
+        changes = self._status_changes[args.get("replica", "")]
+        return {"status": replica.status, "changes": list(changes), "checkpoint": replica.checkpoint}
 
     async def machine_query(self, args):
         query, given = self._machine(args).query, options(args, "local")

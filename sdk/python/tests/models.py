@@ -1,4 +1,7 @@
-"""A read model for tests."""
+"""A read model, and a wait, for tests."""
+
+import time
+from collections.abc import Callable
 
 
 class MemoryModel:
@@ -16,3 +19,11 @@ class MemoryModel:
         self.stored = batch.position
         self.indexes += [entry.index for entry in batch.entries]
         return True
+
+
+def eventually(condition: Callable[[], object]) -> None:
+    """Waits up to a minute for the condition."""
+    deadline = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.01)

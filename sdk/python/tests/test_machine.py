@@ -9,6 +9,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
+from models import eventually
 
 import synod
 from synod.aio import AsyncClient, AsyncReplica
@@ -41,7 +42,6 @@ def cluster():
 
 
 def test_replicas_agree_and_results_are_exact() -> None:
-    # One at each member: the one beside the leader saves the checkpoints.
     with ExitStack() as stack:
         cluster = stack.enter_context(Cluster())
         logs = [stack.enter_context(cluster.client(member)) for member in range(3)]
@@ -94,7 +94,7 @@ def test_a_machine_that_fails_stops_its_replica(cluster: Cluster) -> None:
             assert isinstance(stopped.value.__cause__, ValueError)
 
 
-@pytest.mark.parametrize("name", ["apply", "snapshot", "restore"])
+@pytest.mark.parametrize("name", ["apply", "snapshot", "restore", "restore_from", "digest", "scratch"])
 def test_an_async_method_is_rejected(name: str) -> None:
     async def method(*_: Any) -> None: ...
 
@@ -227,15 +227,13 @@ def test_waiting_for_the_own_replica_is_an_error(cluster: Cluster) -> None:
         replica.query(lambda _: replica.close())
 
 
-def test_a_failed_start_leaves_nothing_running(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    def reject(**_: Any) -> None:
-        raise synod.SynodError(synod.Reason.NO_CAPACITY, "too many subscribers")
-
+def test_a_failed_start_leaves_nothing_running(cluster: Cluster) -> None:
+    machine = Counter()
     with cluster.client() as log:
-        machine = Counter()
-        with monkeypatch.context() as patch, pytest.raises(synod.SynodError, match="NO_CAPACITY"):
-            patch.setattr(log, "watch_role", reject)
-            Replica(log, machine)
+        cluster.kill(0)
+        with pytest.raises(synod.SynodError, match="cannot be reached"):
+            Replica(log, machine, timeout=0.5)
+        cluster.start(0)
         with Replica(log, Counter()) as other:
             assert other.propose("1") == 1
         assert machine.sum == 0
@@ -244,22 +242,17 @@ def test_a_failed_start_leaves_nothing_running(cluster: Cluster, monkeypatch: py
 def test_a_failed_checkpoint_is_logged_and_retried(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    save, errors = synod.Checkpoints._save_file, [synod.SynodError(synod.Reason.DISK_FULL, "full")]
+
+    def fails_once(*arguments: Any) -> synod.Checkpoint:
+        if errors:
+            raise errors.pop()
+        return save(*arguments)
+
     with cluster.client() as log, Replica(log, Counter(), checkpoint_every=1) as replica:
-        save, errors, saved = (
-            log.checkpoints.save,
-            [synod.SynodError(synod.Reason.DISK_FULL, "full")],
-            threading.Event(),
-        )
-
-        def fails_once(index: int, state: bytes) -> None:
-            if errors:
-                raise errors.pop()
-            save(index, state)
-            saved.set()
-
-        monkeypatch.setattr(log.checkpoints, "save", fails_once)
+        monkeypatch.setattr(synod.Checkpoints, "_save_file", fails_once)
         replica.propose("1")
-        assert saved.wait(60)
+        eventually(lambda: replica.checkpoint == 1)
         assert "cannot save a checkpoint" in caplog.text
 
 
@@ -268,4 +261,4 @@ def test_results_are_given_up_although_proposals_are_always_in_flight(cluster: C
         results = list(pool.map(lambda _: replica.propose("1"), range(3_000)))
         assert sorted(results) == list(range(1, 3_001))
         # All that were in flight at one time, and those that are retained for retries.
-        assert len(replica._results) <= 1_024 + 8
+        assert len(replica._state._results) <= 1_024 + 8

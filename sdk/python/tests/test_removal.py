@@ -5,7 +5,7 @@ import subprocess
 from dataclasses import replace
 
 import pytest
-from models import MemoryModel
+from models import MemoryModel, eventually
 
 from synod import Aggregate, CompactedError, Last, Query, SynodError
 from synod.aio import AsyncClient
@@ -119,7 +119,6 @@ def test_a_replica_follows_a_query_from_its_own_position(synod_cluster, synod_lo
         last = synod_log.append("", type=kind).last_index
     with Replica(synod_log, Counter(100), position=position, **options) as replica:
         assert replica.query(lambda counter: counter.count) == 101
-        with replica._changed:
-            assert replica._changed.wait_for(lambda: replica.applied == last, 60)
+        eventually(lambda: replica.applied == last)
     with pytest.raises(SynodError, match="OTHER_LOG"):
         Replica(synod_log, Counter(), position=("other", 1), **options)

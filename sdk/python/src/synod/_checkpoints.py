@@ -5,8 +5,9 @@ from __future__ import annotations
 import hashlib
 import io
 import time
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
 from typing import BinaryIO
 
 from synod import _validate
@@ -14,11 +15,11 @@ from synod._connection import Connection
 from synod._errors import AttemptError, Reason, Resource, SynodError, transport
 from synod._reads import Consistency, consistency_of
 from synod._retry import Backoff
-from synod._threads import Scope
+from synod._threads import Alarm, Scope
 from synod.v1 import checkpoints_pb2
 
 #: Bytes of one message; the member accepts up to 1 MiB.
-_CHUNK = 512 << 10
+CHUNK = 512 << 10
 #: Bytes per second that a member at least receives, checks and replicates: a large state gets more time.
 _SLOWEST = 8 << 20
 #: Retries of a state that arrived damaged: a member's crash may have damaged the part that it had stored.
@@ -37,14 +38,17 @@ class Checkpoint:
     size: int
     #: Its SHA-256, in hexadecimal.
     sha256: str
+    #: The state is the same at every index up to this one, because its machine has had no input. Read the log after this
+    #: index. Only `Checkpoints.list` reports more than `index`.
+    valid_through: int = field(default=0, compare=False)
 
     def _wire(self) -> checkpoints_pb2.Checkpoint:
         digest = bytes.fromhex(self.sha256)
         return checkpoints_pb2.Checkpoint(index=self.index, length=self.size, digest=digest)
 
 
-def _checkpoint(wire: checkpoints_pb2.Checkpoint) -> Checkpoint:
-    return Checkpoint(wire.index, wire.length, wire.digest.hex())
+def _checkpoint(wire: checkpoints_pb2.Checkpoint, valid_through: int = 0) -> Checkpoint:
+    return Checkpoint(wire.index, wire.length, wire.digest.hex(), max(wire.index, valid_through))
 
 
 class _Transfer:
@@ -110,14 +114,19 @@ class Checkpoints:
     ) -> Checkpoint:
         """Saves a state that includes every entry up to `index`. Returns when a quorum of members has it on disk. A file
         is read twice from its start, whatever its position, and must not change meanwhile."""
-        _validate.integer("index", index)
-        file, transfer = state_file(state), _Transfer(self._connection.scope(), timeout)
+        begin = checkpoints_pb2.SaveBegin(name=self._name, index=_validate.integer("index", index))
+        return self._save_file(begin, state_file(state), timeout)
+
+    def _save_file(self, begin: checkpoints_pb2.SaveBegin, file: BinaryIO, timeout: float | None) -> Checkpoint:
+        """Announces the length and the SHA-256, so that an interrupted upload can resume."""
+        transfer = _Transfer(self._connection.scope(), timeout)
         file.seek(0)
         digest, size = hashlib.sha256(), 0
-        while chunk := file.read(_CHUNK):
+        while chunk := file.read(CHUNK):
+            transfer.scope.check()
             digest.update(chunk)
             size += len(chunk)
-        checkpoint = Checkpoint(index, size, digest.hexdigest())
+        checkpoint = Checkpoint(begin.index, size, digest.hexdigest())
         resume = checkpoints_pb2.GetUploadRequest(checkpoint=checkpoint._wire())
         transfer.extend(size)
         received = 0
@@ -130,13 +139,56 @@ class Checkpoints:
                     received = offset
                     transfer.extend(size)
                 file.seek(offset)
-                parts = _parts(self._name, checkpoint, offset, file)
+                parts = _parts(begin, checkpoint, offset, file)
                 response, _ = self._connection.attempt(
                     transfer.scope, self._service.SaveCheckpoint, parts, transfer.left()
                 )
                 return _checkpoint(response.checkpoint)
             except AttemptError as failed:
                 transfer.back_off(failed)
+
+    def _save_stream(self, begin: checkpoints_pb2.SaveBegin, chunks: Iterator[bytes]) -> None:
+        """Saves a state that can be read only once, in a single attempt. An error of `chunks` is raised as it is."""
+        scope = self._connection.scope()
+        # The application may need long for its first chunk, and the member should not wait for that.
+        first = next(chunks, b"")
+        stalled = SynodError(Reason.DEADLINE, "the upload made no progress until the timeout")
+        alarm = Alarm(self._connection.workers, scope, lambda: scope.cancel(stalled))
+        finished = SynodError(Reason.CLOSED, "the upload has ended")
+        read_errors: list[Exception] = []
+
+        def parts() -> Iterator[checkpoints_pb2.SaveCheckpointRequest]:
+            digest, size, chunk = hashlib.sha256(), 0, first
+            yield checkpoints_pb2.SaveCheckpointRequest(begin=begin)
+            while chunk:
+                digest.update(chunk)
+                size += len(chunk)
+                alarm.set(_TRANSFER_TIMEOUT)
+                yield checkpoints_pb2.SaveCheckpointRequest(chunk=chunk)
+                alarm.clear()
+                try:
+                    chunk = next(chunks, b"")
+                except Exception as error:
+                    # This runs on a thread of gRPC, which would only log the error.
+                    read_errors.append(error)
+                    return scope.cancel(finished)
+            alarm.set(_TRANSFER_TIMEOUT + size / _SLOWEST)
+            finish = checkpoints_pb2.SaveFinish(length=size, digest=digest.digest())
+            yield checkpoints_pb2.SaveCheckpointRequest(finish=finish)
+
+        try:
+            alarm.set(_TRANSFER_TIMEOUT)
+            with scope.entered():
+                self._connection.attempt(scope, self._service.SaveCheckpoint, parts(), None)
+        except AttemptError as failed:
+            raise failed.error() from None
+        except SynodError:
+            if not read_errors:
+                raise
+        finally:
+            scope.cancel(finished)
+        if read_errors:
+            raise read_errors[0]
 
     def fetch(
         self, index: int | None = None, *, consistency: Consistency = "linearizable", timeout: float | None = None
@@ -163,6 +215,22 @@ class Checkpoints:
             index=_validate.optional_integer("index", index),
             consistency=consistency_of(consistency, self._connection),
         )
+        checkpoint = None
+        try:
+            with closing(self._download(request, timeout)) as parts:
+                for checkpoint, chunk in parts:  # noqa: B007
+                    if chunk:
+                        file.write(chunk)
+        except SynodError as error:
+            if error.reason is not Reason.NOT_FOUND or index is not None or checkpoint is not None:
+                raise
+        return checkpoint
+
+    def _download(
+        self, request: checkpoints_pb2.FetchCheckpointRequest, timeout: float | None
+    ) -> Generator[tuple[Checkpoint, bytes]]:
+        """Yields the checkpoint with each of its chunks, which may be empty. The state is verified before its last chunk
+        is yielded, so nobody who has read all of it has a damaged one."""
         transfer = _Transfer(self._connection.scope(), timeout)
         digest, checkpoint = hashlib.sha256(), None
         while True:
@@ -174,22 +242,22 @@ class Checkpoints:
                         if checkpoint is None:
                             checkpoint = _checkpoint(message.checkpoint)
                             request.index, request.digest = checkpoint.index, message.checkpoint.digest
-                        if message.chunk:
-                            file.write(message.chunk)
-                            digest.update(message.chunk)
-                            request.offset += len(message.chunk)
+                        chunk = message.chunk
+                        digest.update(chunk)
+                        request.offset += len(chunk)
+                        is_last = request.offset >= checkpoint.size
+                        if is_last and (request.offset, digest.hexdigest()) != (checkpoint.size, checkpoint.sha256):
+                            raise SynodError(
+                                Reason.DAMAGED, "the state does not have the SHA-256 that the log lists: fetch it again"
+                            )
+                        yield checkpoint, chunk
+                        if is_last:
+                            return
+                        if chunk:
                             transfer.extend(checkpoint.size)
                 failed = transport("the stream ended before the state")
             except AttemptError as error:
                 failed = error
-            if checkpoint is not None and request.offset >= checkpoint.size:
-                if request.offset == checkpoint.size and digest.hexdigest() == checkpoint.sha256:
-                    return checkpoint
-                raise SynodError(
-                    Reason.DAMAGED, "the state does not have the SHA-256 that the log lists: fetch it again"
-                )
-            if failed.reason is Reason.NOT_FOUND and index is None and checkpoint is None:
-                return None
             transfer.back_off(failed)
 
     def list(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Sequence[Checkpoint]:
@@ -198,18 +266,17 @@ class Checkpoints:
             name=self._name, consistency=consistency_of(consistency, self._connection)
         )
         response = self._connection.request(self._service.ListCheckpoints, request, timeout)
-        return [_checkpoint(listed.checkpoint) for listed in response.checkpoints]
+        return [_checkpoint(listed.checkpoint, listed.valid_through) for listed in response.checkpoints]
 
 
 def _parts(
-    name: str, checkpoint: Checkpoint, offset: int, file: BinaryIO
+    identity: checkpoints_pb2.SaveBegin, checkpoint: Checkpoint, offset: int, file: BinaryIO
 ) -> Iterator[checkpoints_pb2.SaveCheckpointRequest]:
     digest = bytes.fromhex(checkpoint.sha256)
-    begin = checkpoints_pb2.SaveBegin(
-        name=name, index=checkpoint.index, length=checkpoint.size, digest=digest, offset=offset
-    )
+    begin = checkpoints_pb2.SaveBegin(length=checkpoint.size, digest=digest, offset=offset)
+    begin.MergeFrom(identity)
     yield checkpoints_pb2.SaveCheckpointRequest(begin=begin)
-    while chunk := file.read(_CHUNK):
+    while chunk := file.read(CHUNK):
         yield checkpoints_pb2.SaveCheckpointRequest(chunk=chunk)
     finish = checkpoints_pb2.SaveFinish(length=checkpoint.size, digest=digest)
     yield checkpoints_pb2.SaveCheckpointRequest(finish=finish)

@@ -24,6 +24,7 @@ from synod.v1 import (
     consumers_pb2,
     locks_pb2,
     log_pb2,
+    machines_pb2,
     queues_pb2,
     schedules_pb2,
     tables_pb2,
@@ -159,6 +160,7 @@ class Connection:
         self.locks = Service(requests, locks_pb2, "Locks")
         self.tables = Service(requests, tables_pb2, "Tables")
         self.schedules = Service(requests, schedules_pb2, "Schedules")
+        self.machines = Service(requests, machines_pb2, "Machines")
         self.checkpoints = Service(checkpoints, checkpoints_pb2, "Checkpoints")
 
     def timeout(self, timeout: float | None) -> float:
@@ -237,7 +239,7 @@ class Connection:
                 raise transport("the CAs were replaced during the request") from None
             raise
 
-    def attempt(self, scope: Scope, method: Any, request: Any, timeout: float) -> tuple[Any, str | None]:
+    def attempt(self, scope: Scope, method: Any, request: Any, timeout: float | None) -> tuple[Any, str | None]:
         """One attempt of an RPC with a single response. Returns that, and the id of the member's log."""
         with self._call(scope, method) as (stub, headers):
             if current_scope.get() is None:

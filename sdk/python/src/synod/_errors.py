@@ -51,6 +51,7 @@ class Reason(str, enum.Enum):
     CONFLICT = "CONFLICT"
     TOO_MANY = "TOO_MANY"
     TOO_LARGE = "TOO_LARGE"
+    DIVERGED = "DIVERGED"
 
     def __str__(self) -> str:
         return self.value
@@ -85,6 +86,7 @@ class Resource(str, enum.Enum):
     SETTINGS = "SETTINGS"
     FORMAT_LEVEL = "FORMAT_LEVEL"
     DEMOTION = "DEMOTION"
+    MACHINE = "MACHINE"
 
     def __str__(self) -> str:
         return self.value

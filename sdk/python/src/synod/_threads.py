@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context, ContextVar
+from math import inf
 from weakref import WeakSet
 
 from synod._errors import SynodError
@@ -171,3 +172,43 @@ class CallbackQueue:
                 self._callbacks.popleft()
                 if not self._callbacks:
                     return
+
+
+class Alarm:
+    """Calls a function when a deadline passes, until its scope is cancelled.
+
+    A later deadline needs neither a lock nor a wakeup, so a stream can move the deadline with every message."""
+
+    def __init__(self, workers: Workers, scope: Scope, ring: Callable[[], object]) -> None:
+        self._deadline = self._wakes_at = inf
+        self._moved = threading.Event()
+        workers.run(lambda: self._run(scope, ring))
+
+    def set(self, seconds: float) -> None:
+        """Replaces the deadline."""
+        self._deadline = deadline = time.monotonic() + seconds
+        if deadline < self._wakes_at:
+            self._moved.set()
+
+    def clear(self) -> None:
+        """Removes the deadline."""
+        self._deadline = inf
+
+    def _run(self, scope: Scope, ring: Callable[[], object]) -> None:
+        rung = inf
+        with scope.on_cancel(self._moved.set):
+            while True:
+                # In this order, `set` wakes the thread for every deadline that the lines below do not see.
+                self._moved.clear()
+                self._wakes_at = inf
+                if scope.error is not None:
+                    return
+                deadline = self._deadline
+                if deadline in (inf, rung):
+                    self._moved.wait()
+                elif (left := deadline - time.monotonic()) > 0:
+                    self._wakes_at = deadline
+                    self._moved.wait(left)
+                else:
+                    rung = deadline
+                    ring()

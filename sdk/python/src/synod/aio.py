@@ -54,7 +54,7 @@ from synod._subscription import Last, Start, Subscription, Until
 from synod._tables import Table, TableUpdate
 from synod._threads import Scope
 from synod._worker import Worker
-from synod.machine import Machine, Replica
+from synod.machine import Machine, Replica, ReplicaStatus
 from synod.v1 import log_pb2
 
 if TYPE_CHECKING:
@@ -739,9 +739,13 @@ class AsyncReplica(_Wrapper[Replica[M]]):
 
     @staticmethod
     async def start(log: AsyncClient, machine: M, **options: Any) -> AsyncReplica[M]:
-        """Starts a replica with the options of `Replica`. If the task is cancelled, the replica stops."""
+        """Starts a replica with the options of `Replica`. If the task is cancelled, the replica stops.
+
+        `on_status` is a function, not a coroutine, and is called on the running event loop."""
         if not isinstance(log, AsyncClient):
             raise _validate.wrong_type("log", "an AsyncClient", log)
+        if callable(on_status := options.get("on_status")) and not inspect.iscoroutinefunction(on_status):
+            options["on_status"] = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, on_status)
         replica = await _in_thread(log._connection, lambda: Replica(log._blocking, machine, **options))
         return AsyncReplica(replica, log._connection)
 
@@ -761,9 +765,19 @@ class AsyncReplica(_Wrapper[Replica[M]]):
         """See `Replica.checkpoint`."""
         return self._blocking.checkpoint
 
+    @property
+    def status(self) -> ReplicaStatus:
+        """See `Replica.status`."""
+        return self._blocking.status
+
+    async def wait_until_current(self, timeout: float | None = None) -> None:
+        """See `Replica.wait_until_current`."""
+        await _in_thread(self._connection, lambda: self._blocking.wait_until_current(timeout))
+
     def propose(self, command: Payload, **options: Unpack[AppendOptions]) -> Coroutine[Any, Any, Any]:
-        """See `Replica.propose`. The command is validated, copied and queued at the call."""
-        append, result = self._blocking._propose(command, options)
+        """See `Replica.propose`. The command is validated, copied and queued at the call. The proposals of one event
+        loop are appended in the order of the calls, so one that waits for other replicas holds back the later ones."""
+        append, result = self._blocking._proposals.begin(command, options)
         return _in_thread(self._connection, result, append)
 
     async def query(self, read: Callable[[M], T], *, local: bool = False, timeout: float | None = None) -> T:

@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from synod.v1 import log_pb2 as synod_dot_v1_dot_log__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1asynod/v1/checkpoints.proto\x12\x08synod.v1\x1a\x12synod/v1/log.proto\";\n\nCheckpoint\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0e\n\x06length\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\"~\n\x15SaveCheckpointRequest\x12$\n\x05\x62\x65gin\x18\x01 \x01(\x0b\x32\x13.synod.v1.SaveBeginH\x00\x12\x0f\n\x05\x63hunk\x18\x02 \x01(\x0cH\x00\x12&\n\x06\x66inish\x18\x03 \x01(\x0b\x32\x14.synod.v1.SaveFinishH\x00\x42\x06\n\x04part\"h\n\tSaveBegin\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x13\n\x06length\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\x12\x0e\n\x06offset\x18\x04 \x01(\x04\x12\x0c\n\x04name\x18\x05 \x01(\tB\t\n\x07_length\",\n\nSaveFinish\x12\x0e\n\x06length\x18\x01 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\"B\n\x16SaveCheckpointResponse\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\"<\n\x10GetUploadRequest\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\"\"\n\x11GetUploadResponse\x12\r\n\x05\x62ytes\x18\x01 \x01(\x04\"\x90\x01\n\x16\x46\x65tchCheckpointRequest\x12\x12\n\x05index\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12*\n\x0b\x63onsistency\x18\x04 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0c\n\x04name\x18\x05 \x01(\tB\x08\n\x06_index\"R\n\x17\x46\x65tchCheckpointResponse\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12\r\n\x05\x63hunk\x18\x02 \x01(\x0c\"_\n\x16ListCheckpointsRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0b\n\x03\x61ll\x18\x03 \x01(\x08\"X\n\x10ListedCheckpoint\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12\x0c\n\x04here\x18\x02 \x01(\x08\x12\x0c\n\x04name\x18\x03 \x01(\t\"J\n\x17ListCheckpointsResponse\x12/\n\x0b\x63heckpoints\x18\x01 \x03(\x0b\x32\x1a.synod.v1.ListedCheckpoint\"(\n\x18\x44\x65leteCheckpointsRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x1b\n\x19\x44\x65leteCheckpointsResponse2\xba\x03\n\x0b\x43heckpoints\x12U\n\x0eSaveCheckpoint\x12\x1f.synod.v1.SaveCheckpointRequest\x1a .synod.v1.SaveCheckpointResponse(\x01\x12\x44\n\tGetUpload\x12\x1a.synod.v1.GetUploadRequest\x1a\x1b.synod.v1.GetUploadResponse\x12X\n\x0f\x46\x65tchCheckpoint\x12 .synod.v1.FetchCheckpointRequest\x1a!.synod.v1.FetchCheckpointResponse0\x01\x12V\n\x0fListCheckpoints\x12 .synod.v1.ListCheckpointsRequest\x1a!.synod.v1.ListCheckpointsResponse\x12\\\n\x11\x44\x65leteCheckpoints\x12\".synod.v1.DeleteCheckpointsRequest\x1a#.synod.v1.DeleteCheckpointsResponseB-\n\x0c\x64\x65v.synod.v1B\x10\x43heckpointsProtoP\x01\xaa\x02\x08Synod.V1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1asynod/v1/checkpoints.proto\x12\x08synod.v1\x1a\x12synod/v1/log.proto\";\n\nCheckpoint\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0e\n\x06length\x18\x02 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\"~\n\x15SaveCheckpointRequest\x12$\n\x05\x62\x65gin\x18\x01 \x01(\x0b\x32\x13.synod.v1.SaveBeginH\x00\x12\x0f\n\x05\x63hunk\x18\x02 \x01(\x0cH\x00\x12&\n\x06\x66inish\x18\x03 \x01(\x0b\x32\x14.synod.v1.SaveFinishH\x00\x42\x06\n\x04part\"\x8d\x01\n\tSaveBegin\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x13\n\x06length\x18\x02 \x01(\x04H\x00\x88\x01\x01\x12\x0e\n\x06\x64igest\x18\x03 \x01(\x0c\x12\x0e\n\x06offset\x18\x04 \x01(\x04\x12\x0c\n\x04name\x18\x05 \x01(\t\x12\x0e\n\x06ticket\x18\x06 \x01(\x0c\x12\x13\n\x0b\x66ingerprint\x18\x07 \x01(\x0c\x42\t\n\x07_length\",\n\nSaveFinish\x12\x0e\n\x06length\x18\x01 \x01(\x04\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\"B\n\x16SaveCheckpointResponse\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\"<\n\x10GetUploadRequest\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\"\"\n\x11GetUploadResponse\x12\r\n\x05\x62ytes\x18\x01 \x01(\x04\"\x90\x01\n\x16\x46\x65tchCheckpointRequest\x12\x12\n\x05index\x18\x01 \x01(\x04H\x00\x88\x01\x01\x12\x0e\n\x06\x64igest\x18\x02 \x01(\x0c\x12\x0e\n\x06offset\x18\x03 \x01(\x04\x12*\n\x0b\x63onsistency\x18\x04 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0c\n\x04name\x18\x05 \x01(\tB\x08\n\x06_index\"R\n\x17\x46\x65tchCheckpointResponse\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12\r\n\x05\x63hunk\x18\x02 \x01(\x0c\"_\n\x16ListCheckpointsRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\x0b\n\x03\x61ll\x18\x03 \x01(\x08\"o\n\x10ListedCheckpoint\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12\x0c\n\x04here\x18\x02 \x01(\x08\x12\x0c\n\x04name\x18\x03 \x01(\t\x12\x15\n\rvalid_through\x18\x04 \x01(\x04\"J\n\x17ListCheckpointsResponse\x12/\n\x0b\x63heckpoints\x18\x01 \x03(\x0b\x32\x1a.synod.v1.ListedCheckpoint\"(\n\x18\x44\x65leteCheckpointsRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"\x1b\n\x19\x44\x65leteCheckpointsResponse2\xba\x03\n\x0b\x43heckpoints\x12U\n\x0eSaveCheckpoint\x12\x1f.synod.v1.SaveCheckpointRequest\x1a .synod.v1.SaveCheckpointResponse(\x01\x12\x44\n\tGetUpload\x12\x1a.synod.v1.GetUploadRequest\x1a\x1b.synod.v1.GetUploadResponse\x12X\n\x0f\x46\x65tchCheckpoint\x12 .synod.v1.FetchCheckpointRequest\x1a!.synod.v1.FetchCheckpointResponse0\x01\x12V\n\x0fListCheckpoints\x12 .synod.v1.ListCheckpointsRequest\x1a!.synod.v1.ListCheckpointsResponse\x12\\\n\x11\x44\x65leteCheckpoints\x12\".synod.v1.DeleteCheckpointsRequest\x1a#.synod.v1.DeleteCheckpointsResponseB-\n\x0c\x64\x65v.synod.v1B\x10\x43heckpointsProtoP\x01\xaa\x02\x08Synod.V1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,30 +37,30 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_CHECKPOINT']._serialized_end=119
   _globals['_SAVECHECKPOINTREQUEST']._serialized_start=121
   _globals['_SAVECHECKPOINTREQUEST']._serialized_end=247
-  _globals['_SAVEBEGIN']._serialized_start=249
-  _globals['_SAVEBEGIN']._serialized_end=353
-  _globals['_SAVEFINISH']._serialized_start=355
-  _globals['_SAVEFINISH']._serialized_end=399
-  _globals['_SAVECHECKPOINTRESPONSE']._serialized_start=401
-  _globals['_SAVECHECKPOINTRESPONSE']._serialized_end=467
-  _globals['_GETUPLOADREQUEST']._serialized_start=469
-  _globals['_GETUPLOADREQUEST']._serialized_end=529
-  _globals['_GETUPLOADRESPONSE']._serialized_start=531
-  _globals['_GETUPLOADRESPONSE']._serialized_end=565
-  _globals['_FETCHCHECKPOINTREQUEST']._serialized_start=568
-  _globals['_FETCHCHECKPOINTREQUEST']._serialized_end=712
-  _globals['_FETCHCHECKPOINTRESPONSE']._serialized_start=714
-  _globals['_FETCHCHECKPOINTRESPONSE']._serialized_end=796
-  _globals['_LISTCHECKPOINTSREQUEST']._serialized_start=798
-  _globals['_LISTCHECKPOINTSREQUEST']._serialized_end=893
-  _globals['_LISTEDCHECKPOINT']._serialized_start=895
-  _globals['_LISTEDCHECKPOINT']._serialized_end=983
-  _globals['_LISTCHECKPOINTSRESPONSE']._serialized_start=985
-  _globals['_LISTCHECKPOINTSRESPONSE']._serialized_end=1059
-  _globals['_DELETECHECKPOINTSREQUEST']._serialized_start=1061
-  _globals['_DELETECHECKPOINTSREQUEST']._serialized_end=1101
-  _globals['_DELETECHECKPOINTSRESPONSE']._serialized_start=1103
-  _globals['_DELETECHECKPOINTSRESPONSE']._serialized_end=1130
-  _globals['_CHECKPOINTS']._serialized_start=1133
-  _globals['_CHECKPOINTS']._serialized_end=1575
+  _globals['_SAVEBEGIN']._serialized_start=250
+  _globals['_SAVEBEGIN']._serialized_end=391
+  _globals['_SAVEFINISH']._serialized_start=393
+  _globals['_SAVEFINISH']._serialized_end=437
+  _globals['_SAVECHECKPOINTRESPONSE']._serialized_start=439
+  _globals['_SAVECHECKPOINTRESPONSE']._serialized_end=505
+  _globals['_GETUPLOADREQUEST']._serialized_start=507
+  _globals['_GETUPLOADREQUEST']._serialized_end=567
+  _globals['_GETUPLOADRESPONSE']._serialized_start=569
+  _globals['_GETUPLOADRESPONSE']._serialized_end=603
+  _globals['_FETCHCHECKPOINTREQUEST']._serialized_start=606
+  _globals['_FETCHCHECKPOINTREQUEST']._serialized_end=750
+  _globals['_FETCHCHECKPOINTRESPONSE']._serialized_start=752
+  _globals['_FETCHCHECKPOINTRESPONSE']._serialized_end=834
+  _globals['_LISTCHECKPOINTSREQUEST']._serialized_start=836
+  _globals['_LISTCHECKPOINTSREQUEST']._serialized_end=931
+  _globals['_LISTEDCHECKPOINT']._serialized_start=933
+  _globals['_LISTEDCHECKPOINT']._serialized_end=1044
+  _globals['_LISTCHECKPOINTSRESPONSE']._serialized_start=1046
+  _globals['_LISTCHECKPOINTSRESPONSE']._serialized_end=1120
+  _globals['_DELETECHECKPOINTSREQUEST']._serialized_start=1122
+  _globals['_DELETECHECKPOINTSREQUEST']._serialized_end=1162
+  _globals['_DELETECHECKPOINTSRESPONSE']._serialized_start=1164
+  _globals['_DELETECHECKPOINTSRESPONSE']._serialized_end=1191
+  _globals['_CHECKPOINTS']._serialized_start=1194
+  _globals['_CHECKPOINTS']._serialized_end=1636
 # @@protoc_insertion_point(module_scope)

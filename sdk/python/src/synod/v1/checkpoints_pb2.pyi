@@ -28,18 +28,22 @@ class SaveCheckpointRequest(_message.Message):
     def __init__(self, begin: _Optional[_Union[SaveBegin, _Mapping]] = ..., chunk: _Optional[bytes] = ..., finish: _Optional[_Union[SaveFinish, _Mapping]] = ...) -> None: ...
 
 class SaveBegin(_message.Message):
-    __slots__ = ("index", "length", "digest", "offset", "name")
+    __slots__ = ("index", "length", "digest", "offset", "name", "ticket", "fingerprint")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     LENGTH_FIELD_NUMBER: _ClassVar[int]
     DIGEST_FIELD_NUMBER: _ClassVar[int]
     OFFSET_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    TICKET_FIELD_NUMBER: _ClassVar[int]
+    FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
     index: int
     length: int
     digest: bytes
     offset: int
     name: str
-    def __init__(self, index: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., offset: _Optional[int] = ..., name: _Optional[str] = ...) -> None: ...
+    ticket: bytes
+    fingerprint: bytes
+    def __init__(self, index: _Optional[int] = ..., length: _Optional[int] = ..., digest: _Optional[bytes] = ..., offset: _Optional[int] = ..., name: _Optional[str] = ..., ticket: _Optional[bytes] = ..., fingerprint: _Optional[bytes] = ...) -> None: ...
 
 class SaveFinish(_message.Message):
     __slots__ = ("length", "digest")
@@ -100,14 +104,16 @@ class ListCheckpointsRequest(_message.Message):
     def __init__(self, consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ..., name: _Optional[str] = ..., all: bool = ...) -> None: ...
 
 class ListedCheckpoint(_message.Message):
-    __slots__ = ("checkpoint", "here", "name")
+    __slots__ = ("checkpoint", "here", "name", "valid_through")
     CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
     HERE_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
+    VALID_THROUGH_FIELD_NUMBER: _ClassVar[int]
     checkpoint: Checkpoint
     here: bool
     name: str
-    def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., here: bool = ..., name: _Optional[str] = ...) -> None: ...
+    valid_through: int
+    def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., here: bool = ..., name: _Optional[str] = ..., valid_through: _Optional[int] = ...) -> None: ...
 
 class ListCheckpointsResponse(_message.Message):
     __slots__ = ("checkpoints",)

@@ -45,6 +45,7 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_CONFLICT: _ClassVar[Reason]
     REASON_TOO_MANY: _ClassVar[Reason]
     REASON_TOO_LARGE: _ClassVar[Reason]
+    REASON_DIVERGED: _ClassVar[Reason]
 
 class Resource(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -74,6 +75,7 @@ class Resource(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     RESOURCE_SETTINGS: _ClassVar[Resource]
     RESOURCE_FORMAT_LEVEL: _ClassVar[Resource]
     RESOURCE_DEMOTION: _ClassVar[Resource]
+    RESOURCE_MACHINE: _ClassVar[Resource]
 
 class Outcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -113,6 +115,7 @@ REASON_NOT_FOUND: Reason
 REASON_CONFLICT: Reason
 REASON_TOO_MANY: Reason
 REASON_TOO_LARGE: Reason
+REASON_DIVERGED: Reason
 RESOURCE_UNSPECIFIED: Resource
 RESOURCE_REQUEST: Resource
 RESOURCE_ENTRY: Resource
@@ -139,6 +142,7 @@ RESOURCE_PENDING_CHANGE: Resource
 RESOURCE_SETTINGS: Resource
 RESOURCE_FORMAT_LEVEL: Resource
 RESOURCE_DEMOTION: Resource
+RESOURCE_MACHINE: Resource
 OUTCOME_UNSPECIFIED: Outcome
 OUTCOME_NOT_APPENDED: Outcome
 OUTCOME_UNKNOWN: Outcome
