@@ -128,17 +128,10 @@ fn fingerprint(method: Option<Method>) -> Fingerprint {
 
 /// The error that stops a replica.
 pub(super) fn stopped(stop: &Stop) -> Failure {
-    match stop.cause {
-        Cause::Digest | Cause::Skipped | Cause::Applied | Cause::Blocked => {
-            failure::rejected(Reason::Diverged, stop)
-        }
-        Cause::Compacted => failure::rejected(Reason::Compacted, stop),
-        Cause::UnknownCommand(_) | Cause::EarlierEntry(_) => Failure {
-            conflict: Some(stop.index.0),
-            ..failure::rejected(Reason::Conflict.of(Resource::Machine), stop)
-        },
-        Cause::SnapshotTest | Cause::Failed(_) | Cause::FirstCheckpoint => {
-            failure::rejected(Reason::Conflict.of(Resource::Machine), stop)
-        }
-    }
+    let reason = match &stop.cause {
+        Cause::Compacted => return failure::rejected(Reason::Compacted, stop),
+        cause if cause.is_divergence() => Reason::Diverged.into(),
+        _ => Reason::Conflict.of(Resource::Machine),
+    };
+    Failure { conflict: Some(stop.index.0), ..failure::rejected(reason, stop) }
 }
