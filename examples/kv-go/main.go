@@ -33,6 +33,9 @@ func (s store) Snapshot() (io.WriterTo, error) {
 	return bytes.NewBuffer(state), err
 }
 
+// Digest lets the members compare replicas. Marshal sorts the keys, so equal values give equal bytes.
+func (s store) Digest() ([]byte, error) { return json.Marshal(s) }
+
 func main() {
 	client, err := synod.NewClient()
 	if err != nil {

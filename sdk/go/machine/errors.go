@@ -9,7 +9,8 @@ import (
 
 var (
 	// ErrInvalidEntry is what Apply returns, also wrapped, for an entry that it cannot parse. It must not have changed the
-	// state. Every replica skips the entry with a warning, and its proposer gets the error.
+	// state. Every replica skips the entry with a warning, and its proposer gets the error. A replica that skips an entry which
+	// another has applied stops with [synod.ErrDiverged].
 	ErrInvalidEntry = errors.New("invalid entry")
 	// ErrMachineFailed means that a method of the machine returned another error or panicked. The replica has stopped.
 	ErrMachineFailed = errors.New("the machine failed")

@@ -151,35 +151,27 @@ func TestSlowReplayDelaysNeitherStartNorDeadlines(t *testing.T) {
 	}
 }
 
-// flaky cannot write its first snapshot after the initial one.
-type flaky struct {
-	counter
-	failed bool
-}
+// unwritable cannot write a snapshot once it has applied an entry.
+type unwritable struct{ counter }
 
-func (f *flaky) Snapshot() (io.WriterTo, error) {
-	if f.count > 0 && !f.failed {
-		f.failed = true
+func (u *unwritable) Snapshot() (io.WriterTo, error) {
+	if u.count > 0 {
 		return bufio.NewReader(iotest.ErrReader(errors.New("as asked"))), nil
 	}
-	return f.counter.Snapshot()
+	return u.counter.Snapshot()
 }
 
-func TestFailedCheckpointIsRetried(t *testing.T) {
+func TestSnapshotThatCannotBeWrittenStopsTheReplica(t *testing.T) {
 	client := synodtest.Start(t, 1).Client(0)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	if _, err := start(t, client, &flaky{}, machine.CheckpointEvery(1)).Propose(ctx, nil); err != nil {
+	replica := start(t, client, &unwritable{}, machine.CheckpointEvery(1))
+	if _, err := client.Append(t.Context(), nil); err != nil {
 		t.Fatal(err)
 	}
-	for ; ; time.Sleep(20 * time.Millisecond) {
-		listed, err := client.Checkpoints(ctx, "", synod.Linearizable)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if listed[len(listed)-1].Index == 1 {
-			return
-		}
+	if err := awaitStop(t, replica); !errors.Is(err, machine.ErrMachineFailed) {
+		t.Errorf("the replica stopped with %v", err)
+	}
+	if listed, err := client.Checkpoints(t.Context(), "", synod.Linearizable); err != nil || len(listed) != 1 || listed[0].Index != 0 {
+		t.Errorf("the checkpoints are %v, %v", listed, err)
 	}
 }
 

@@ -18,15 +18,18 @@ const retainedResults = 1_024
 // exactly once. The error is that of the append, an [*EntryError] with the command's index, or, if the replica had stopped
 // before the call, the one that stopped it. A retry with the same key returns the first result, or [ErrAlreadyApplied].
 //
+// While a live replica of an older release cannot apply the command, the proposal waits. At the deadline it fails with
+// [synod.ErrNotAppended] and [synod.ResourceMachine], and names that pod.
+//
 // [Replica.Close] cancels the append, which fails with [synod.ErrClosed] and its outcome. A failure of the machine does
 // not cancel it, and [synod.Client.Close] waits for it.
 func (r *Replica[R]) Propose(ctx context.Context, command []byte, options ...synod.AppendOption) (R, error) {
-	return r.result(r.propose(ctx, command, options))
+	return r.result(r.propose(ctx, command, options, false))
 }
 
 // Submit is like Propose, but returns at once. Commands without a key are applied in the order of these calls.
 func (r *Replica[R]) Submit(ctx context.Context, command []byte, options ...synod.AppendOption) *Pending[R] {
-	proposal := r.propose(ctx, command, options)
+	proposal := r.propose(ctx, command, options, true)
 	pending := &Pending[R]{done: make(chan struct{})}
 	go func() {
 		pending.result, pending.err = r.result(proposal)
@@ -63,12 +66,16 @@ func (p *Pending[R]) Index() uint64 {
 type proposal struct {
 	ctx    context.Context
 	cancel context.CancelCauseFunc
-	append *synod.Pending
-	index  uint64
+	// admitted is nil if the append was submitted at once. Otherwise append and refusal are set when it is closed.
+	admitted chan struct{}
+	append   *synod.Pending
+	// refusal is set instead of append if the command was not admitted.
+	refusal error
+	index   uint64
 	// after is what was applied before the command was proposed. All later results are retained for it.
 	after uint64
 	over  bool
-	// err is set if nothing was appended.
+	// err is set if the proposal was rejected at once.
 	err error
 }
 
@@ -85,9 +92,12 @@ type proposals[R any] struct {
 	open []*proposal
 	// results are in the order of their indexes.
 	results []outcome[R]
+	// lastInLine is closed when all calls of Submit so far have passed their admission; nil if none is waiting for it.
+	lastInLine chan struct{}
 }
 
-func (r *Replica[R]) propose(ctx context.Context, command []byte, options []synod.AppendOption) *proposal {
+// propose begins a proposal. Later proposals must not overtake it if isOrdered is set.
+func (r *Replica[R]) propose(ctx context.Context, command []byte, options []synod.AppendOption, isOrdered bool) *proposal {
 	if query := r.set.query; query != nil && !query.Matches(synod.NewEntry{}, options...) {
 		return &proposal{err: invalid("the command does not match the replica's query: give it the type or the tags")}
 	}
@@ -100,7 +110,11 @@ func (r *Replica[R]) propose(ctx context.Context, command []byte, options []syno
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	proposal := &proposal{ctx: ctx, cancel: func(cause error) { cancel(cause); release() }, after: r.applied}
-	proposal.append = r.client.Submit(ctx, []synod.NewEntry{{Payload: command}}, options...)
+	if r.status.needsAdmission.Load() || r.proposals.lastInLine != nil {
+		r.submitAfterAdmission(proposal, command, options, isOrdered)
+	} else {
+		proposal.append = r.client.Submit(ctx, []synod.NewEntry{{Payload: command}}, options...)
+	}
 	r.proposals.open = append(r.proposals.open, proposal)
 	return proposal
 }
@@ -114,7 +128,9 @@ func (r *Replica[R]) cancelProposals() {
 		proposal.cancel(errClosed)
 	}
 	for _, proposal := range open {
-		<-proposal.append.Done()
+		if proposal.awaitAdmission() == nil {
+			<-proposal.append.Done()
+		}
 	}
 }
 
@@ -137,25 +153,35 @@ func (r *Replica[R]) result(proposal *proposal) (R, error) {
 	}
 	defer proposal.cancel(nil)
 	defer r.close(proposal)
+	if err := proposal.awaitAdmission(); err != nil {
+		return none, proposal.appendError(err)
+	}
 	appended, err := proposal.append.Wait()
 	if err != nil {
 		return none, proposal.appendError(err)
 	}
 	proposal.index = appended.FirstIndex
-	if err := r.wait(proposal.ctx, proposal.index); err != nil {
-		if failed, ok := errors.AsType[*EntryError](err); ok && failed.Index == proposal.index {
-			return none, err
+	for {
+		if err := r.wait(proposal.ctx, proposal.index); err != nil {
+			if failed, ok := errors.AsType[*EntryError](err); ok && failed.Index == proposal.index {
+				return none, err
+			}
+			return none, &EntryError{Index: proposal.index, Err: fmt.Errorf("%w: %w", ErrResultUnknown, err)}
 		}
-		return none, &EntryError{Index: proposal.index, Err: fmt.Errorf("%w: %w", ErrResultUnknown, err)}
+		if out, isApplied := r.outcomeAt(proposal.index); isApplied {
+			return out.result, out.err
+		}
 	}
+}
+
+// outcomeAt returns what the proposer of an entry gets, or false if a restore has taken the state back before the entry.
+func (r *Replica[R]) outcomeAt(index uint64) (outcome[R], bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	at, found := r.proposals.search(proposal.index)
-	if !found {
-		return none, &EntryError{Index: proposal.index, Err: ErrAlreadyApplied}
+	if at, found := r.proposals.search(index); found {
+		return r.proposals.results[at], true
 	}
-	out := r.proposals.results[at]
-	return out.result, out.err
+	return outcome[R]{err: &EntryError{Index: index, Err: ErrAlreadyApplied}}, r.applied >= index
 }
 
 // close marks a proposal as over, so that no results are retained for it.

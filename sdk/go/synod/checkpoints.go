@@ -54,6 +54,9 @@ type ListedCheckpoint struct {
 	Checkpoint
 	// Here: it is on the disk of the member that was asked. Otherwise that member gets it from another.
 	Here bool
+	// ValidThrough is the last index at which the state is still the same, because its machine has had no input. It is at
+	// least Index. Read the log after it.
+	ValidThrough uint64
 }
 
 // Checkpoints returns the checkpoints of a name, ascending by index.
@@ -72,7 +75,8 @@ func (c *Client) Checkpoints(ctx context.Context, name string, consistency Consi
 		if err != nil {
 			return nil, err
 		}
-		list = append(list, ListedCheckpoint{Checkpoint: checkpoint, Here: wire.GetHere()})
+		validThrough := max(checkpoint.Index, wire.GetValidThrough())
+		list = append(list, ListedCheckpoint{Checkpoint: checkpoint, Here: wire.GetHere(), ValidThrough: validThrough})
 	}
 	return list, nil
 }
@@ -220,16 +224,16 @@ type State struct {
 
 // FetchCheckpoint returns the state at an index, or [ErrNotFound]. Close it in any case. The context bounds the reading, too.
 func (c *Client) FetchCheckpoint(ctx context.Context, name string, index uint64, consistency Consistency) (*State, error) {
-	return c.fetch(ctx, name, &index, consistency)
+	return c.fetch(ctx, name, &index, nil, consistency)
 }
 
 // NewestCheckpoint returns the newest state, or [ErrNotFound] if none was saved yet. Close it in any case. The context
 // bounds the reading, too.
 func (c *Client) NewestCheckpoint(ctx context.Context, name string, consistency Consistency) (*State, error) {
-	return c.fetch(ctx, name, nil, consistency)
+	return c.fetch(ctx, name, nil, nil, consistency)
 }
 
-func (c *Client) fetch(ctx context.Context, name string, index *uint64, consistency Consistency) (*State, error) {
+func (c *Client) fetch(ctx context.Context, name string, index *uint64, digest []byte, consistency Consistency) (*State, error) {
 	if err := cmp.Or(validContext(ctx), validText("name", name), consistency.validate()); err != nil {
 		return nil, err
 	}
@@ -239,7 +243,7 @@ func (c *Client) fetch(ctx context.Context, name string, index *uint64, consiste
 		ctx: ctx, progress: progress, done: done, hash: sha256.New(), delays: newBackoff(),
 	}
 	for {
-		err := state.open(&synodpb.FetchCheckpointRequest{Index: index})
+		err := state.open(&synodpb.FetchCheckpointRequest{Index: index, Digest: digest})
 		if err == nil {
 			return state, nil
 		}

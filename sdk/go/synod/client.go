@@ -79,6 +79,7 @@ type Client struct {
 	tables      synodpb.TablesClient
 	schedules   synodpb.SchedulesClient
 	checkpoints synodpb.CheckpointsClient
+	machines    synodpb.MachinesClient
 
 	// requests is the connection of all but appends and checkpoints.
 	requests grpc.ClientConnInterface
@@ -196,6 +197,7 @@ func NewClient(options ...Option) (*Client, error) {
 	client.locks = synodpb.NewLocksClient(requests)
 	client.tables = synodpb.NewTablesClient(requests)
 	client.schedules = synodpb.NewSchedulesClient(requests)
+	client.machines = synodpb.NewMachinesClient(requests)
 	client.checkpoints = synodpb.NewCheckpointsClient(checkpoints)
 	client.appender = newAppender(synodpb.NewLogClient(appends))
 	return client, nil

@@ -26,6 +26,9 @@ const (
 	// itemKey is the repeated field of each response.
 	itemKey = 1<<3 | bytesField
 
+	// applyEntriesKey is the instruction of a FollowMachineResponse that has entries.
+	applyEntriesKey = 3<<3 | bytesField
+
 	indexKey   = 1<<3 | varintField
 	payloadKey = 2<<3 | bytesField
 	timeKey    = 3<<3 | bytesField
@@ -70,6 +73,30 @@ func (b *pageBatch) decode(wire []byte) error {
 			b.pages, err = append(b.pages, next), next.decode(fields.bytes())
 		} else {
 			err = proto.UnmarshalOptions{Merge: true}.Unmarshal(wire[start:fields.end], &b.ReadStreamResponse)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return fields.err
+}
+
+// instruction is a FollowMachineResponse with entries instead of the Entries of its ApplyEntries.
+type instruction struct {
+	synodpb.FollowMachineResponse
+	entries []Entry
+}
+
+func (i *instruction) decode(wire []byte) error {
+	fields := fieldScanner{wire: wire}
+	for start := 0; fields.next(); start = fields.end {
+		var err error
+		if fields.key == applyEntriesKey {
+			apply := &synodpb.ApplyEntries{}
+			i.Instruction = &synodpb.FollowMachineResponse_Entries{Entries: apply}
+			err = decodeResponse(fields.bytes(), &i.entries, apply)
+		} else {
+			err = proto.UnmarshalOptions{Merge: true}.Unmarshal(wire[start:fields.end], &i.FollowMachineResponse)
 		}
 		if err != nil {
 			return err

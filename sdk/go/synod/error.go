@@ -38,7 +38,8 @@ type Error struct {
 	// Checkpoint is the index of the newest checkpoint, for ErrConflict, and for ErrCompacted if there is one.
 	Checkpoint uint64
 	// Conflict is the index of an entry that matches the condition, for ErrConditionFailed; 0 if there is none, but the
-	// stream never had the expected version.
+	// stream never had the expected version. For ErrDiverged, and ErrConflict with ResourceMachine, it is the index at which
+	// the replica has stopped.
 	Conflict uint64
 	// canReload is set if a copy of a state is out of date: whether a read from the beginning can replace it.
 	canReload *bool
@@ -213,9 +214,10 @@ func (e *Error) endsAppends() bool {
 }
 
 // after returns the error to report when e follows previous, which may be nil. A proxy that is still dialing says nothing;
-// the cause of its previous failure says more.
+// the cause of its previous failure says more. So does an earlier refusal of a command, which names the pod that cannot apply it.
 func (e *Error) after(previous *Error) *Error {
-	if e.Reason == ErrDeadline && previous != nil && previous.Reason == ErrUnavailable && previous.Resource == ResourceConnection {
+	if e.Reason == ErrDeadline && previous != nil && previous.Reason == ErrUnavailable &&
+		(previous.Resource == ResourceConnection || previous.Resource == ResourceMachine) {
 		return previous
 	}
 	return e

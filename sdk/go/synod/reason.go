@@ -38,6 +38,8 @@ const (
 	// ErrUnauthenticated and ErrPermissionDenied are not retried; a later request may succeed.
 	ErrUnauthenticated  Reason = "UNAUTHENTICATED"
 	ErrPermissionDenied Reason = "PERMISSION_DENIED"
+	// ErrDiverged: the replica's state differs from that of the others at [Error.Conflict], or its release was stopped for that.
+	ErrDiverged Reason = "DIVERGED"
 	// ErrClosed: the client or the replica is closed.
 	ErrClosed Reason = "CLOSED"
 	// ErrTransport: the request or its response was lost.
@@ -89,6 +91,7 @@ const (
 	ResourceSettings      Resource = "SETTINGS"
 	ResourceFormatLevel   Resource = "FORMAT_LEVEL"
 	ResourceDemotion      Resource = "DEMOTION"
+	ResourceMachine       Resource = "MACHINE"
 )
 
 // Outcome says what is known of an append that failed. It is an error itself, so that a program can test for it:

@@ -204,7 +204,12 @@ type SaveBegin struct {
 	// Number of bytes that the member already has, from GetUpload. The first chunk continues after them.
 	Offset uint64 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
 	// The name of the checkpoints; empty for the default.
-	Name          string `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
+	// From the instruction of FollowMachine that has asked for this checkpoint. Without it, the request fails with
+	// CONFLICT/CHECKPOINT if the name is a machine whose input may differ from that of a RAW subscription.
+	Ticket []byte `protobuf:"bytes,6,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	// With `ticket`: the fingerprint of the machine's digest at `index`, if it has one.
+	Fingerprint   []byte `protobuf:"bytes,7,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -272,6 +277,20 @@ func (x *SaveBegin) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *SaveBegin) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
+	}
+	return nil
+}
+
+func (x *SaveBegin) GetFingerprint() []byte {
+	if x != nil {
+		return x.Fingerprint
+	}
+	return nil
 }
 
 // Completes the state.
@@ -676,7 +695,9 @@ type ListedCheckpoint struct {
 	// Whether this member has it on disk. If not, FetchCheckpoint gets it from another member.
 	Here bool `protobuf:"varint,2,opt,name=here,proto3" json:"here,omitempty"`
 	// Its name.
-	Name          string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Name string `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	// It is the state at every index up to this one, because its machine has had no input. Read the log after this index.
+	ValidThrough  uint64 `protobuf:"varint,4,opt,name=valid_through,json=validThrough,proto3" json:"valid_through,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -730,6 +751,13 @@ func (x *ListedCheckpoint) GetName() string {
 		return x.Name
 	}
 	return ""
+}
+
+func (x *ListedCheckpoint) GetValidThrough() uint64 {
+	if x != nil {
+		return x.ValidThrough
+	}
+	return 0
 }
 
 // The list of checkpoints.
@@ -875,13 +903,15 @@ const file_synod_v1_checkpoints_proto_rawDesc = "" +
 	"\x05begin\x18\x01 \x01(\v2\x13.synod.v1.SaveBeginH\x00R\x05begin\x12\x16\n" +
 	"\x05chunk\x18\x02 \x01(\fH\x00R\x05chunk\x12.\n" +
 	"\x06finish\x18\x03 \x01(\v2\x14.synod.v1.SaveFinishH\x00R\x06finishB\x06\n" +
-	"\x04part\"\x8d\x01\n" +
+	"\x04part\"\xc7\x01\n" +
 	"\tSaveBegin\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x1b\n" +
 	"\x06length\x18\x02 \x01(\x04H\x00R\x06length\x88\x01\x01\x12\x16\n" +
 	"\x06digest\x18\x03 \x01(\fR\x06digest\x12\x16\n" +
 	"\x06offset\x18\x04 \x01(\x04R\x06offset\x12\x12\n" +
-	"\x04name\x18\x05 \x01(\tR\x04nameB\t\n" +
+	"\x04name\x18\x05 \x01(\tR\x04name\x12\x16\n" +
+	"\x06ticket\x18\x06 \x01(\fR\x06ticket\x12 \n" +
+	"\vfingerprint\x18\a \x01(\fR\vfingerprintB\t\n" +
 	"\a_length\"<\n" +
 	"\n" +
 	"SaveFinish\x12\x16\n" +
@@ -912,13 +942,14 @@ const file_synod_v1_checkpoints_proto_rawDesc = "" +
 	"\x16ListCheckpointsRequest\x127\n" +
 	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x10\n" +
-	"\x03all\x18\x03 \x01(\bR\x03all\"p\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\"\x95\x01\n" +
 	"\x10ListedCheckpoint\x124\n" +
 	"\n" +
 	"checkpoint\x18\x01 \x01(\v2\x14.synod.v1.CheckpointR\n" +
 	"checkpoint\x12\x12\n" +
 	"\x04here\x18\x02 \x01(\bR\x04here\x12\x12\n" +
-	"\x04name\x18\x03 \x01(\tR\x04name\"W\n" +
+	"\x04name\x18\x03 \x01(\tR\x04name\x12#\n" +
+	"\rvalid_through\x18\x04 \x01(\x04R\fvalidThrough\"W\n" +
 	"\x17ListCheckpointsResponse\x12<\n" +
 	"\vcheckpoints\x18\x01 \x03(\v2\x1a.synod.v1.ListedCheckpointR\vcheckpoints\".\n" +
 	"\x18DeleteCheckpointsRequest\x12\x12\n" +

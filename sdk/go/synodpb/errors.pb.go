@@ -122,6 +122,9 @@ const (
 	Reason_REASON_TOO_MANY Reason = 117
 	// An `ENTRY`, the whole `REQUEST` or a chunk of a `TRANSFER` exceeds the limit in the message: send less at once.
 	Reason_REASON_TOO_LARGE Reason = 118
+	// The state of this replica differs from that of the others at the index `conflict`, or its release was stopped for that before:
+	// exit, and revert or correct the release. `synod machine list` shows the replicas.
+	Reason_REASON_DIVERGED Reason = 119
 )
 
 // Enum value maps for Reason.
@@ -160,6 +163,7 @@ var (
 		116: "REASON_CONFLICT",
 		117: "REASON_TOO_MANY",
 		118: "REASON_TOO_LARGE",
+		119: "REASON_DIVERGED",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":       0,
@@ -195,6 +199,7 @@ var (
 		"REASON_CONFLICT":          116,
 		"REASON_TOO_MANY":          117,
 		"REASON_TOO_LARGE":         118,
+		"REASON_DIVERGED":          119,
 	}
 )
 
@@ -281,6 +286,8 @@ const (
 	Resource_RESOURCE_FORMAT_LEVEL Resource = 24
 	// The log's demotion in a switchover.
 	Resource_RESOURCE_DEMOTION Resource = 25
+	// A replicated state machine, or one of its replicas.
+	Resource_RESOURCE_MACHINE Resource = 26
 )
 
 // Enum value maps for Resource.
@@ -312,6 +319,7 @@ var (
 		23: "RESOURCE_SETTINGS",
 		24: "RESOURCE_FORMAT_LEVEL",
 		25: "RESOURCE_DEMOTION",
+		26: "RESOURCE_MACHINE",
 	}
 	Resource_value = map[string]int32{
 		"RESOURCE_UNSPECIFIED":    0,
@@ -340,6 +348,7 @@ var (
 		"RESOURCE_SETTINGS":       23,
 		"RESOURCE_FORMAT_LEVEL":   24,
 		"RESOURCE_DEMOTION":       25,
+		"RESOURCE_MACHINE":        26,
 	}
 )
 
@@ -451,6 +460,7 @@ type Failure struct {
 	// The newest leadership, of FENCED.
 	FencingEpoch *uint64 `protobuf:"varint,12,opt,name=fencing_epoch,json=fencingEpoch,proto3,oneof" json:"fencing_epoch,omitempty"`
 	// The index of an entry that matches the condition, of CONDITION_FAILED. Unset if the stream never had the version.
+	// With DIVERGED or CONFLICT/MACHINE, the index at which a replica has stopped.
 	Conflict *uint64 `protobuf:"varint,13,opt,name=conflict,proto3,oneof" json:"conflict,omitempty"`
 	// What the failure is about, where the reason can apply to several things.
 	Resource Resource `protobuf:"varint,14,opt,name=resource,proto3,enum=synod.v1.Resource" json:"resource,omitempty"`
@@ -630,7 +640,7 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x05_nextB\x10\n" +
 	"\x0e_fencing_epochB\v\n" +
 	"\t_conflictB\r\n" +
-	"\v_can_reload*\xcb\x06\n" +
+	"\v_can_reload*\xe0\x06\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x1a\n" +
@@ -664,7 +674,8 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x10REASON_NOT_FOUND\x10s\x12\x13\n" +
 	"\x0fREASON_CONFLICT\x10t\x12\x13\n" +
 	"\x0fREASON_TOO_MANY\x10u\x12\x14\n" +
-	"\x10REASON_TOO_LARGE\x10v\"\x04\b\x04\x10\x04\"\x04\b\x06\x10\a\"\x04\b\t\x10\r\"\x04\b\x11\x10\x1a\"\x04\b\x1d\x10!\"\x04\b#\x10'\"\x04\b)\x10*\"\x04\b,\x10?\"\x04\bA\x10B\"\x04\bH\x10J\"\x04\bM\x10O\"\x04\bQ\x10Q\"\x04\bS\x10m*\xd9\x04\n" +
+	"\x10REASON_TOO_LARGE\x10v\x12\x13\n" +
+	"\x0fREASON_DIVERGED\x10w\"\x04\b\x04\x10\x04\"\x04\b\x06\x10\a\"\x04\b\t\x10\r\"\x04\b\x11\x10\x1a\"\x04\b\x1d\x10!\"\x04\b#\x10'\"\x04\b)\x10*\"\x04\b,\x10?\"\x04\bA\x10B\"\x04\bH\x10J\"\x04\bM\x10O\"\x04\bQ\x10Q\"\x04\bS\x10m*\xef\x04\n" +
 	"\bResource\x12\x18\n" +
 	"\x14RESOURCE_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10RESOURCE_REQUEST\x10\x01\x12\x12\n" +
@@ -692,7 +703,8 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x17RESOURCE_PENDING_CHANGE\x10\x16\x12\x15\n" +
 	"\x11RESOURCE_SETTINGS\x10\x17\x12\x19\n" +
 	"\x15RESOURCE_FORMAT_LEVEL\x10\x18\x12\x15\n" +
-	"\x11RESOURCE_DEMOTION\x10\x19*Q\n" +
+	"\x11RESOURCE_DEMOTION\x10\x19\x12\x14\n" +
+	"\x10RESOURCE_MACHINE\x10\x1a*Q\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14OUTCOME_NOT_APPENDED\x10\x01\x12\x13\n" +

@@ -2,14 +2,26 @@ package kv_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
 
 	"synod.dev/sdk/go/examples/kv"
 	"synod.dev/sdk/go/machine"
+	"synod.dev/sdk/go/synod"
 	"synod.dev/sdk/go/synodtest"
 )
+
+func TestMalformedEntriesAreInvalidAndUnknownCommandsFail(t *testing.T) {
+	for payload, isInvalid := range map[string]bool{"hello": true, "null": true, `{"set": 1}`: true, `{"increment": "a"}`: false} {
+		store := kv.Store{}
+		_, err := store.Apply(synod.Entry{Payload: []byte(payload)})
+		if err == nil || errors.Is(err, machine.ErrInvalidEntry) != isInvalid || len(store) > 0 {
+			t.Errorf("%s gave %v, and left %v", payload, err, store)
+		}
+	}
+}
 
 // Commands continue across a killed leader, each is applied once, and all replicas have the same state.
 func TestKilledLeader(t *testing.T) {

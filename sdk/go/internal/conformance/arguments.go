@@ -49,6 +49,7 @@ type arguments struct {
 	Erase                bool            `json:"erase"`
 	Category             *string         `json:"category"`
 	AfterName            string          `json:"after_name"`
+	machineArguments
 	projectionArguments
 	queueArguments
 	coordinationArguments

@@ -74,6 +74,7 @@ func (a *adapter) table() map[string]func(call) later {
 		"machine_start":         unordered(a.machineStart),
 		"machine_propose":       a.machinePropose,
 		"machine_query":         unordered(a.machineQuery),
+		"machine_status":        unordered(a.machineStatus),
 		"machine_stop":          unordered(a.machineStop),
 	}
 }
@@ -448,7 +449,9 @@ func checkpoints(c call) (any, error) {
 	all, err := c.client.Checkpoints(c.ctx, c.Name, c.Consistency.of())
 	list := []object{}
 	for _, listed := range all {
-		list = append(list, checkpoint(listed.Checkpoint))
+		fields := checkpoint(listed.Checkpoint)
+		fields["valid_through"] = listed.ValidThrough
+		list = append(list, fields)
 	}
 	return object{"checkpoints": list}, err
 }

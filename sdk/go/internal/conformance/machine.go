@@ -1,75 +1,87 @@
 package main
 
 import (
-	"context"
-	"encoding/json"
-	"errors"
+	"slices"
+	"sync"
 
 	"synod.dev/sdk/go/examples/kv"
 	"synod.dev/sdk/go/machine"
 	"synod.dev/sdk/go/synod"
 )
 
-// testStore is the example's store, with the two commands that the suite adds.
-type testStore struct {
-	kv.Store
-	client *synod.Client
+// machineArguments are those that only the calls of machines have.
+type machineArguments struct {
+	Replica    string   `json:"replica"`
+	Tombstones []string `json:"tombstones"`
+	Release    *string  `json:"release"`
+	Type       string   `json:"type"`
+	Tags       []string `json:"tags"`
+	Wait       bool     `json:"wait"`
+	storeShape
 }
 
-func (s testStore) Apply(entry synod.Entry) (*string, error) {
-	var command struct {
-		Fail string
-		Tail bool
+// testReplica is a replica, its values, and the changes of its status.
+type testReplica struct {
+	*machine.Replica[*string]
+	values kv.Store
+
+	mu      sync.Mutex
+	changes []machine.Status
+}
+
+func (r *testReplica) noteStatus(status machine.Status) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.changes = append(r.changes, status)
+}
+
+func (a arguments) machineOptions() []machine.Option {
+	options := []machine.Option{machine.CheckpointName(a.Name), machine.Tombstones(a.Tombstones...)}
+	if a.Query != nil {
+		options = append(options, machine.Follow(a.Query.of()))
 	}
-	// The store reports what is not a command.
-	_ = json.Unmarshal(entry.Payload, &command)
-	switch {
-	case command.Fail != "":
-		s.Store[command.Fail] = "half"
-		return nil, errors.New("the command asks for a failure")
-	case command.Tail:
-		_, err := s.client.Tail(context.Background(), synod.Linearizable)
-		return nil, err
+	if a.Release != nil {
+		options = append(options, machine.Release(*a.Release))
 	}
-	return s.Store.Apply(entry)
+	if a.CheckpointEvery != nil {
+		options = append(options, machine.CheckpointEvery(*a.CheckpointEvery))
+	}
+	if a.CheckpointIntervalMs != nil {
+		options = append(options, machine.CheckpointInterval(milliseconds(*a.CheckpointIntervalMs)))
+	}
+	if a.Index != nil {
+		position := synod.Position{LogID: orZero(a.LogID), Index: *a.Index}
+		options = append(options, machine.ResumeAfter(position), machine.PositionTime(a.PositionTime))
+	}
+	return options
 }
 
 func (a *adapter) machineStart(c call) (any, error) {
-	options := []machine.Option{machine.CheckpointName(c.Name)}
-	if c.CheckpointEvery != nil {
-		options = append(options, machine.CheckpointEvery(*c.CheckpointEvery))
-	}
-	if c.CheckpointIntervalMs != nil {
-		options = append(options, machine.CheckpointInterval(milliseconds(*c.CheckpointIntervalMs)))
-	}
-	if c.Index != nil {
-		position := synod.Position{LogID: orZero(c.LogID), Index: *c.Index}
-		options = append(options, machine.ResumeAfter(position), machine.PositionTime(c.PositionTime))
-	}
-	store := kv.Store{}
-	replica, err := machine.Start(c.ctx, c.client, testStore{store, c.client}, options...)
+	replica := &testReplica{values: kv.Store{}, changes: []machine.Status{}}
+	store := testStore{replica.values, c.client, c.storeShape}
+	var err error
+	replica.Replica, err = machine.Start(c.ctx, c.client, store.machine(), append(c.machineOptions(), machine.OnStatus(replica.noteStatus))...)
 	if err != nil {
 		return nil, err
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.store, a.replica = store, replica
+	a.replicas[c.Replica] = replica
 	return object{"checkpoint": replica.StartIndex()}, nil
 }
 
-func (a *adapter) running() (kv.Store, *machine.Replica[*string]) {
+func (a *adapter) replica(c call) *testReplica {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.store, a.replica
+	return a.replicas[c.Replica]
 }
 
 func (a *adapter) machinePropose(c call) later {
-	_, replica := a.running()
-	var options []synod.AppendOption
+	options := []synod.AppendOption{synod.WithType(c.Type), synod.WithTags(c.Tags...)}
 	if c.Key != nil {
 		options = append(options, synod.WithKey(*c.Key))
 	}
-	pending := replica.Submit(c.ctx, c.Command, options...)
+	pending := a.replica(c).Submit(c.ctx, c.Command, options...)
 	clear(c.Command)
 	return func() (any, error) {
 		previous, err := pending.Wait()
@@ -78,21 +90,32 @@ func (a *adapter) machinePropose(c call) later {
 }
 
 func (a *adapter) machineQuery(c call) (any, error) {
-	store, replica := a.running()
+	replica := a.replica(c)
 	query := replica.Query
 	if c.Local {
 		query = replica.QueryLocal
 	}
 	result := object{}
 	err := query(c.ctx, func() {
-		if value, ok := store[c.key()]; ok {
+		if value, ok := replica.values[c.key()]; ok {
 			result["value"] = value
 		}
 	})
 	return result, err
 }
 
-func (a *adapter) machineStop(call) (any, error) {
-	_, replica := a.running()
-	return object{}, replica.Close()
+func (a *adapter) machineStatus(c call) (any, error) {
+	replica := a.replica(c)
+	if c.Wait {
+		if err := replica.WaitUntilCurrent(c.ctx); err != nil {
+			return nil, err
+		}
+	}
+	replica.mu.Lock()
+	defer replica.mu.Unlock()
+	return object{"status": replica.Status(), "changes": slices.Clone(replica.changes), "checkpoint": replica.CheckpointIndex()}, nil
+}
+
+func (a *adapter) machineStop(c call) (any, error) {
+	return object{}, a.replica(c).Close()
 }

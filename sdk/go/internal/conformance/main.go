@@ -15,7 +15,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"synod.dev/sdk/go/examples/kv"
 	"synod.dev/sdk/go/machine"
 	"synod.dev/sdk/go/synod"
 )
@@ -53,8 +52,7 @@ type adapter struct {
 	// locks are the acquired locks by their tokens, and watches the open watches by their names.
 	locks, watches sync.Map
 	worker         atomic.Pointer[testWorker]
-	store          kv.Store
-	replica        *machine.Replica[*string]
+	replicas       map[string]*testReplica
 }
 
 func main() {
@@ -71,6 +69,7 @@ func run() error {
 		return err
 	}
 	a.clients = map[string]*synod.Client{"": client}
+	a.replicas = map[string]*testReplica{}
 	a.calls = a.table()
 	maps.Copy(a.calls, a.coordinationCalls())
 	output := json.NewEncoder(os.Stdout)

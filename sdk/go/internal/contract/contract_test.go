@@ -78,6 +78,12 @@ func mistakes(client *synod.Client) []mistake {
 		{"options[0]", start(nil)},
 		{"CheckpointEvery", start(machine.CheckpointEvery(0))},
 		{"CheckpointInterval", start(machine.CheckpointInterval(0))},
+		{"Release", start(machine.Release(""))},
+		{"Release", start(machine.Release(strings.Repeat("x", 65)))},
+		{"Tombstones", start(machine.Tombstones("user:17"))},
+		{"query", func() error {
+			return errOf(machine.Start(ctx, client, &echo{}, machine.Follow(synod.Query{}), machine.CheckpointName("n")))
+		}},
 		{"machine", func() error { return errOf(machine.Start[string](ctx, client, nil)) }},
 	}
 }
