@@ -4,13 +4,22 @@ import { InvalidEntryError, Replica, type StateMachine } from "@synod/client/mac
 
 type Command = { set: string; to: string } | { delete: string };
 
-/** Any program can append anything. Every replica skips an entry that is not a command. */
-function parse({ text }: Entry): Command {
+/** The fields of a JSON object; none for any other text. */
+function fieldsOf(text: string): Record<string, unknown> {
   try {
-    const { set, to, delete: key } = JSON.parse(text);
-    if (typeof set === "string" && typeof to === "string") return { set, to };
-    if (typeof key === "string") return { delete: key };
-  } catch {}
+    return text.trimStart().startsWith("{") ? JSON.parse(text) : {};
+  } catch {
+    return {};
+  }
+}
+
+/** Any program can append anything. Every replica skips an entry that is malformed. */
+function parse({ text }: Entry): Command {
+  const { set, to, delete: key, ...unknown } = fieldsOf(text);
+  // A later release may know this command. To skip it would make the states differ, so the replica stops.
+  if (Object.keys(unknown).length > 0) throw new Error(`unknown command: ${Object.keys(unknown)}`);
+  if (typeof set === "string" && typeof to === "string") return { set, to };
+  if (typeof key === "string") return { delete: key };
   throw new InvalidEntryError("expected a set or delete command in JSON");
 }
 
@@ -37,6 +46,11 @@ class Values implements StateMachine {
   restore(state: Buffer): void {
     this.values = new Map(JSON.parse(state.toString()) as [string, string][]);
     this.onChange();
+  }
+
+  /** Equal for equal values, in whichever order they were set. A replica whose digest differs from the others' stops. */
+  digest(): string {
+    return JSON.stringify([...this.values].sort(([one], [other]) => (one < other ? -1 : 1)));
   }
 }
 

@@ -3,13 +3,17 @@ import { pathToFileURL } from "node:url";
 import { Client, type Entry } from "@synod/client";
 import { InvalidEntryError, Replica, type StateMachine } from "@synod/client/machine";
 
-/** Parses `{"set": [key, value]}` or `{"delete": key}`. Any program can append anything, so every replica skips the rest. */
+/** Parses `{"set": [key, value]}` or `{"delete": key}`. Any program can append anything, so every replica skips what is malformed. */
 function parse({ text }: Entry): [key: string, value?: string] {
+  let command: Record<string, unknown> = {};
   try {
-    const { set, delete: key } = JSON.parse(text);
-    if (Array.isArray(set) && set.length === 2 && set.every((part) => typeof part === "string")) return set as [string, string];
-    if (typeof key === "string") return [key];
+    if (text.trimStart().startsWith("{")) command = JSON.parse(text);
   } catch {}
+  const { set, delete: key, ...unknown } = command;
+  // A later release may know this command. To skip it would make the states differ, so the replica stops.
+  if (Object.keys(unknown).length > 0) throw new Error(`unknown command: ${Object.keys(unknown)}`);
+  if (Array.isArray(set) && set.length === 2 && set.every((part) => typeof part === "string")) return set as [string, string];
+  if (typeof key === "string") return [key];
   throw new InvalidEntryError("expected a set or delete command in JSON");
 }
 
@@ -31,6 +35,11 @@ export class Store implements StateMachine {
 
   restore(state: Buffer): void {
     this.values = new Map(JSON.parse(state.toString()));
+  }
+
+  /** Equal for equal values, in whichever order they were set. */
+  digest(): string {
+    return JSON.stringify([...this.values].sort(([one], [other]) => (one < other ? -1 : 1)));
   }
 }
 

@@ -11,7 +11,7 @@ const target = join(here, "../src/wire/messages.ts");
 
 const root = new protobuf.Root();
 root.resolvePath = (_, path) => (protobuf.common.get(path) ? path : join(protos, path.replace(`${protos}/`, "")));
-const serviceNames = ["Log", "Consumers", "Queues", "Schedules", "Locks", "Tables", "Checkpoints", "Cluster"];
+const serviceNames = ["Log", "Consumers", "Queues", "Schedules", "Locks", "Tables", "Checkpoints", "Machines", "Cluster"];
 root.loadSync([...serviceNames, "errors"].map((name) => `synod/v1/${name.toLowerCase()}.proto`));
 // What carries a failure in a status's details; a `Detail` is a google.protobuf.Any.
 protobuf.parse(

@@ -18,7 +18,7 @@ import type * as wire from "./wire/messages.js";
 /** The default for how long a transfer may make no progress, in milliseconds. */
 const STALL_TIMEOUT = 120_000;
 /** Bytes per message; a member accepts up to 1 MiB. */
-const CHUNK_BYTES = 512 << 10;
+export const CHUNK_BYTES = 512 << 10;
 /** The lowest expected rate, in bytes per millisecond, at which a member verifies and replicates a state. */
 const MIN_RATE = (8 << 20) / 1_000;
 /** Milliseconds for which the stream of a fetch stays open without a reader. */
@@ -36,6 +36,12 @@ export interface Checkpoint {
   sha256: string;
 }
 
+/** A checkpoint that the log lists. */
+export interface ListedCheckpoint extends Checkpoint {
+  /** The last index at which the state is still the same, because its machine has had no input. Read the log after it. */
+  validThrough: number;
+}
+
 /** A checkpoint whose state is transferred, in chunks, when it is iterated. */
 export interface CheckpointDownload extends Checkpoint, AsyncIterable<Buffer> {
   /** The whole state. */
@@ -48,6 +54,10 @@ function decodeCheckpoint(checkpoint: wire.Checkpoint | null | undefined): Check
   if (!checkpoint) throw localError("INTERNAL", "the member's response names no checkpoint");
   const { index, length, digest } = checkpoint;
   return { index: toNumber(index), size: toNumber(length), sha256: Buffer.from(digest ?? []).toString("hex") };
+}
+
+function stalledError(): SynodError {
+  return resourceError("DEADLINE", "TRANSFER", "the transfer made no progress: is a quorum running, with free disk space?");
 }
 
 /** A retry policy whose deadline moves with each chunk. */
@@ -147,18 +157,65 @@ export class Checkpoints {
     } finally {
       call.off("drain", write).cancel();
     }
-    if (!outcome)
-      throw resourceError("DEADLINE", "TRANSFER", "the transfer made no progress: is a quorum running, with free disk space?");
+    if (!outcome) throw stalledError();
     if (outcome.error) throw outcome.error;
     return decodeCheckpoint(outcome.response?.checkpoint);
   }
 
+  /**
+   * Saves a state whose length is not known yet. The chunks can be read only once, so a broken transfer does not resume. Each chunk
+   * is sent before the next one is requested.
+   * @internal
+   */
+  async saveStream(begin: wire.SaveBegin, chunks: AsyncIterable<Buffer>, signal: AbortSignal): Promise<void> {
+    const signals = [signal, this.#channel.context.closed];
+    const changed = new Notifier();
+    let outcome: { error: SynodError | undefined } | undefined;
+    const call = this.#channel.clientStream("Checkpoints/SaveCheckpoint", (error) => {
+      outcome = { error };
+      changed.notify();
+    });
+    // The callback receives every error.
+    call.on("error", () => undefined);
+    const hash = createHash("sha256");
+    let length = 0;
+    try {
+      call.write({ begin: { ...begin, name: this.#name } });
+      for await (const chunk of chunks) {
+        if (outcome) break;
+        hash.update(chunk);
+        length += chunk.length;
+        const written = changed.wait(signals, STALL_TIMEOUT);
+        call.write({ chunk }, () => changed.notify());
+        if (!(await written)) throw stalledError();
+      }
+      if (!outcome) call.end({ finish: { length, digest: hash.digest() } });
+      // The member now replicates the state, which takes longer the larger it is.
+      if (!outcome) await changed.wait(signals, STALL_TIMEOUT + length / MIN_RATE);
+    } finally {
+      call.cancel();
+    }
+    if (!outcome) throw stalledError();
+    if (outcome.error) throw outcome.error;
+  }
+
+  /**
+   * The chunks of a checkpoint that the member has named.
+   * @internal
+   */
+  download(checkpoint: wire.Checkpoint, options: ConsistencyOptions): AsyncGenerator<Buffer> {
+    return this.#download(decodeCheckpoint(checkpoint), () => undefined, options);
+  }
+
   /** Returns the checkpoints of this name, ordered by index. */
-  async list(options?: ConsistencyOptions): Promise<Checkpoint[]> {
+  async list(options?: ConsistencyOptions): Promise<ListedCheckpoint[]> {
     const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
     const request = { name: this.#name, consistency: this.#channel.context.encodeConsistency(consistency) };
     const { checkpoints } = await this.#channel.request("Checkpoints/ListCheckpoints", request, rest);
-    return (checkpoints ?? []).map(({ checkpoint }) => decodeCheckpoint(checkpoint));
+    return (checkpoints ?? []).map((listed) => {
+      const checkpoint = decodeCheckpoint(listed.checkpoint);
+      return { ...checkpoint, validThrough: Math.max(checkpoint.index, toNumber(listed.validThrough)) };
+    });
   }
 
   /** Returns the checkpoint at `index`, by default the newest. Fails with `NOT_FOUND/CHECKPOINT` if there is none. */

@@ -144,6 +144,11 @@ export class Client implements AsyncDisposable {
     }
   }
 
+  /** @internal */
+  requestChannel(): Channel {
+    return this.#requests;
+  }
+
   /** The default timeout of every request, in milliseconds. */
   get timeout(): number {
     return this.#context.timeout;

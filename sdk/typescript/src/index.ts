@@ -10,7 +10,7 @@
 export type { Aggregate, Change, DecideOptions, Decision, FoldOptions, Snapshot } from "./aggregate.js";
 export type { AppendResult } from "./append/job.js";
 export type { AppendOptions } from "./append/request.js";
-export type { Checkpoint, CheckpointDownload, Checkpoints } from "./checkpoints.js";
+export type { Checkpoint, CheckpointDownload, Checkpoints, ListedCheckpoint } from "./checkpoints.js";
 export { type Bounds, Client, type ClientOptions, type Status } from "./client.js";
 export type { ConnectionEvent } from "./connect.js";
 export type { Consumer, Consumers, RegisterOptions } from "./consumers.js";

@@ -5,52 +5,59 @@
  *     const previous = await replica.propose("...");                // what apply returned for this entry
  *     const value = await replica.query((store) => store.get("a")); // includes every earlier proposal, of any replica
  */
-import { setImmediate } from "node:timers/promises";
 import { toAppendError } from "./append/job.js";
 import { type AppendOptions, validateAppendOptions } from "./append/request.js";
-import { Checkpointer, ensureCheckpoint, unrecoverableError } from "./checkpointer.js";
-import type { Checkpoints } from "./checkpoints.js";
 import { Client } from "./client.js";
 import { REQUEST_OPTIONS, type RequestOptions } from "./context.js";
-import { type Entry, type NewEntry, validateEntry } from "./entry.js";
-import {
-  CompactedError,
-  closedError,
-  deadlineError,
-  hasReason,
-  isReconnectable,
-  localError,
-  messageOf,
-  type Reason,
-  SynodError,
-  warn,
-} from "./errors.js";
+import { type NewEntry, validateEntry } from "./entry.js";
+import { closedError, hasReason, localError, messageOf, type Reason, SynodError, warn } from "./errors.js";
 import { type Position, validatePosition } from "./position.js";
-import { matches, type OwnedQuery, type Query, validateQuery } from "./query.js";
-import { ATTEMPT_TIMEOUT, retry } from "./retry.js";
-import {
-  type ApplyOutcome,
-  applyEntry,
-  MachineFailedError,
-  restoreState,
-  type StateMachine,
-  synchronous,
-  takeSnapshot,
-  validateMachine,
-} from "./state.js";
-import type { Subscription } from "./subscription.js";
+import { encodeQuery, matches, type OwnedQuery, type Query, validateQuery } from "./query.js";
+import { AdmissionLine } from "./replica/admission.js";
+import { Follower } from "./replica/follower.js";
+import { Link } from "./replica/link.js";
+import { Progress } from "./replica/progress.js";
+import { defaultRelease, validateRelease } from "./replica/release.js";
+import { type ReplicaStatus, type StatusListener, StatusTracker } from "./replica/status.js";
+import { type AnyStateMachine, MachineFailedError, synchronous, validateMachine } from "./state.js";
 import * as validate from "./validate.js";
-import { Notifier, now, onAbort, type Signals, throwIfAborted } from "./wait.js";
+import { now, onAbort, throwIfAborted } from "./wait.js";
+import { fromMilliseconds } from "./wire/codec.js";
 
-export { InvalidEntryError, MachineFailedError, type StateMachine } from "./state.js";
+export type { ReplicaStatus } from "./replica/status.js";
+export {
+  type AnyStateMachine,
+  InvalidEntryError,
+  MachineFailedError,
+  type SnapshotStream,
+  type StateMachine,
+  type StreamingStateMachine,
+} from "./state.js";
 
-/** The options of `Replica.start`. Only the replica beside the leader saves checkpoints. */
+/** The options of `Replica.start`. The member chooses which replica saves a checkpoint. */
 export interface ReplicaOptions {
   /**
    * The entries that are its commands; by default all. Other entries, and their removal, do not concern the replica. It needs
-   * `checkpointName`, and all replicas of that name must have the same query.
+   * `checkpointName`. A release may add to the query: a proposal of the new command then waits until every live replica of that
+   * name can apply it.
    */
   query?: Query | undefined;
+  /**
+   * The categories whose deletions and erasures the machine needs although none of its commands has a tag in them. A machine gets
+   * those of the categories that its commands use without this option.
+   */
+  tombstones?: readonly string[] | undefined;
+  /**
+   * Identifies the application's code, in 1 to 64 bytes. If the digests of two releases differ, the newer one stops. All processes
+   * of one build must have the same. The default is `SYNOD_RELEASE`, or else a hash of the source of the machine's classes and of the
+   * program's entry file.
+   */
+  release?: string | undefined;
+  /**
+   * Called at each change of `status`, possibly before the start has resolved. It may call the replica; if it throws or rejects, the
+   * process emits a warning.
+   */
+  onStatus?: ((status: ReplicaStatus) => unknown) | undefined;
   /**
    * For a machine that stores its state: the last entry that it has applied. The replica continues after that entry, and restores
    * a checkpoint only if the log no longer has the later ones. The start fails with `OTHER_LOG` if the position is of another
@@ -61,11 +68,11 @@ export interface ReplicaOptions {
   positionTime?: Date | undefined;
   /** The name of its checkpoints: see `Checkpoints.named`. */
   checkpointName?: string | undefined;
-  /** Save a checkpoint after this many entries; 10,000 by default. */
+  /** Save a checkpoint after this many entries of input; 10,000 by default. */
   checkpointEvery?: number | undefined;
-  /** Save a checkpoint after this many milliseconds if there is a new entry; 5 minutes by default. */
+  /** Save a checkpoint after this many milliseconds if there was any input; 5 minutes by default. */
   checkpointInterval?: number | undefined;
-  /** Milliseconds without progress after which the start fails; by default the timeouts of its requests apply. */
+  /** Milliseconds without progress after which the start fails; by default the client's timeout. */
   timeout?: number | undefined;
   /** Cancels the start. It has no effect afterwards. */
   signal?: AbortSignal | undefined;
@@ -73,13 +80,27 @@ export interface ReplicaOptions {
 
 /** The options of `Replica.query`. */
 export interface QueryOptions extends RequestOptions {
-  /** Read the state as this replica has it, without a request. It works without a leader, and may be stale. */
+  /** Read the state as this replica has it, without a request. It works without a leader, may be stale, and waits for a restore. */
   local?: boolean | undefined;
+}
+
+function validateTombstones(value: unknown, name: string): string[] {
+  const categories = validate.stringSet(value, name);
+  if (categories.some((category) => category.includes(":"))) throw new RangeError(`a category of ${name} must not have a colon`);
+  return categories;
+}
+
+function validateListener(value: unknown, name: string): StatusListener {
+  if (typeof value !== "function") throw validate.wrongType(name, "a function", value);
+  return value as StatusListener;
 }
 
 const REPLICA_OPTIONS = {
   ...REQUEST_OPTIONS,
   query: validateQuery,
+  tombstones: validateTombstones,
+  release: validateRelease,
+  onStatus: validateListener,
   position: validatePosition,
   positionTime: validate.date,
   checkpointName: validate.string,
@@ -112,15 +133,8 @@ export class AlreadyAppliedError extends ResultUnknownError {
   }
 }
 
-/** The number of results that are retained for commands that are proposed again under their key. */
-const RETAINED_RESULTS = 1_024;
-/** Milliseconds of applying after which the event loop gets to run timers and I/O. */
-const TIME_SLICE = 10;
-/** Milliseconds after which a replica with a query notes its progress over entries that do not match. */
-const IDLE_INTERVAL = 1_000;
-
 /** A copy of the state that follows the log. */
-export class Replica<M extends StateMachine> implements AsyncDisposable {
+export class Replica<M extends AnyStateMachine> implements AsyncDisposable {
   /**
    * Resolves when the replica is closed, and rejects with its error when it fails. Await it to exit with that error. If nothing
    * handles it, a failure is only a warning, and the error of every later `propose` and `query`.
@@ -129,101 +143,105 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   readonly #log: Client;
   readonly #machine: M;
   readonly #query: OwnedQuery | undefined;
-  readonly #checkpoints: Checkpoints;
-  readonly #checkpointer: Checkpointer;
   /** Aborts with the error that every later call reports. */
   readonly #stop = new AbortController();
   readonly #closed = closedError("replica");
-  /** The callers that wait for an index to be applied. */
-  readonly #waiters = new Map<number, Notifier>();
-  /** Ordered by index. */
-  readonly #outcomes = new Map<number, ApplyOutcome>();
-  /** The pending proposals, the oldest first: the applied index at the start of each, and what cancels its append. */
-  readonly #proposals = new Set<{ since: number; append: AbortController }>();
-  #tasks: Promise<unknown> = Promise.resolve();
-  #startedFrom = 0;
-  #applied = 0;
-  #tailInFlight: Promise<unknown> = Promise.resolve();
-  #nextTail: Promise<number> | undefined;
+  readonly #link: Link;
+  readonly #progress: Progress;
+  readonly #status: StatusTracker;
+  readonly #admission: AdmissionLine;
+  readonly #follower: Follower;
+  readonly #running: Promise<void>;
 
-  private constructor(
-    log: Client,
-    machine: M,
-    checkpointEvery: number,
-    checkpointName: string | undefined,
-    query: OwnedQuery | undefined,
-  ) {
-    if (checkpointEvery === undefined) throw new TypeError("a replica is created by Replica.start");
+  private constructor(log: Client, machine: M, options: validate.Fields<typeof REPLICA_OPTIONS>) {
+    if (options === undefined) throw new TypeError("a replica is created by Replica.start");
+    const { query, position, positionTime, checkpointName = "", timeout = log.timeout } = options;
+    const description = {
+      release: options.release ?? defaultRelease(machine),
+      query: query ? encodeQuery(query) : null,
+      tombstones: options.tombstones ?? [],
+      checkpointEvery: options.checkpointEvery ?? 10_000,
+      checkpointInterval: fromMilliseconds(options.checkpointInterval ?? 300_000),
+    };
+    const stopped = this.#stop.signal;
     this.#log = log;
     this.#machine = machine;
     this.#query = query;
-    this.#checkpoints = checkpointName ? log.checkpoints.named(checkpointName) : log.checkpoints;
-    const { signal } = this.#stop;
-    const source = {
-      checkpoints: this.#checkpoints,
-      signal,
-      applied: () => this.#applied,
-      snapshot: () => takeSnapshot(machine, this.#applied),
-      fail: (error: unknown) => this.#fail(error),
-    };
-    this.#checkpointer = new Checkpointer(log, source, checkpointEvery);
+    this.#link = new Link(log, checkpointName, stopped);
+    this.#progress = new Progress(position?.index ?? 0);
+    this.#status = new StatusTracker(options.onStatus);
+    this.#admission = new AdmissionLine(this.#link, this.#status);
+    const parts = { machine, link: this.#link, progress: this.#progress, stopped, stop: (error: unknown) => this.#fail(error) };
+    this.#follower = new Follower(parts, this.#status, { description, position, positionTime, startTimeout: timeout });
     this.done = new Promise((resolve, reject) => {
-      onAbort([signal], (reason) => (reason === this.#closed ? resolve() : reject(reason)));
+      onAbort([stopped], (reason) => (reason === this.#closed ? resolve() : reject(reason)));
     });
     this.done.catch(() => undefined);
+    const removeListener = onAbort([this.#link.channel.context.closed], parts.stop);
+    this.#running = this.#follower.run().finally(removeListener);
   }
 
   /**
-   * Restores the newest checkpoint and resolves; the entries after it are applied in the background. If the log has no checkpoint,
-   * it first saves the machine's state as the initial one, at index 0, so that retention cannot trim entries that the state needs.
-   * That state must be the same at every replica. A used machine can be started again on the same log.
-   * If entries outside its query were removed already, it applies the commands up to there, and saves that state instead.
+   * Restores the newest checkpoint and resolves; the entries after it are applied in the background: see `waitUntilCurrent`. If the
+   * log has no checkpoint, the machine's state is first saved as the initial one, so that retention cannot trim entries that the
+   * state needs. That state must be the same at every replica. A used machine can be started again on the same log.
    *
-   * Fails with `COMPACTED` if the log was trimmed without a checkpoint, and with MachineFailedError if the machine fails.
+   * Fails with `COMPACTED` if the log was trimmed without a checkpoint, with `DIVERGED` if this release was stopped before, and with
+   * MachineFailedError if the machine fails, for example because it cannot restore its own snapshot.
    */
-  static async start<M extends StateMachine>(log: Client, machine: M, options?: ReplicaOptions): Promise<Replica<M>> {
+  static async start<M extends AnyStateMachine>(log: Client, machine: M, options?: ReplicaOptions): Promise<Replica<M>> {
     if (!(log instanceof Client)) throw validate.wrongType("log", "a Client", log);
     validateMachine(machine, "machine");
-    const {
-      query,
-      position,
-      positionTime,
-      checkpointName,
-      checkpointEvery = 10_000,
-      checkpointInterval = 300_000,
-      timeout,
-      signal,
-    } = validate.options(options, REPLICA_OPTIONS);
-    if (query && !checkpointName) {
+    const checked = validate.options(options, REPLICA_OPTIONS);
+    if (checked.query && !checked.checkpointName) {
       throw new TypeError("query needs a checkpointName, so that the replica never restores another machine's state");
     }
-    signal?.throwIfAborted();
-    const replica = new Replica(log, machine, checkpointEvery, checkpointName, query);
-    const removeListener = onAbort([signal], (reason) => replica.#stop.abort(reason));
-    const subscription = await replica.#resume(position, positionTime, timeout).finally(removeListener);
-    replica.#stop.signal.throwIfAborted();
-    replica.#startedFrom = replica.#applied;
-    const tasks = [replica.#follow(subscription), replica.#checkpointer.run(checkpointInterval)];
-    replica.#tasks = Promise.all(tasks.map((task) => task.catch((error: unknown) => replica.#fail(error))));
-    if (query && replica.#checkpointer.newest === 0) {
-      try {
-        await replica.#protectCommands({ timeout, signal });
-      } catch (error) {
-        await replica.close();
-        throw error;
-      }
+    checked.signal?.throwIfAborted();
+    log.requestChannel().context.throwIfClosing();
+    const replica = new Replica(log, machine, checked);
+    try {
+      await replica.#follower.started.wait([checked.signal, replica.#stop.signal]);
+    } catch (error) {
+      await replica.close();
+      throw error;
     }
     return replica;
   }
 
   /** The index of the last applied entry. */
   get applied(): number {
-    return this.#applied;
+    return this.#progress.applied;
   }
 
   /** The index of the checkpoint or position that it started from; 0 for the initial state. */
   get startedFrom(): number {
-    return this.#startedFrom;
+    return this.#follower.startedFrom;
+  }
+
+  /** The index of the machine's newest checkpoint, as the member has last reported it. */
+  get checkpoint(): number {
+    return this.#status.checkpoint;
+  }
+
+  /** Whether the state is up to date. A replica that has stopped is `cut_off`. */
+  get status(): ReplicaStatus {
+    return this.#stop.signal.aborted ? "cut_off" : this.#status.value;
+  }
+
+  /**
+   * Resolves when the status is `current`, for example before the program reports that it is ready. By default it waits without a
+   * limit. Fails with `DEADLINE` at the `timeout`, and with the replica's error if that stops.
+   */
+  async waitUntilCurrent(options?: RequestOptions): Promise<void> {
+    const { timeout = Infinity, signal } = validate.options(options, REQUEST_OPTIONS);
+    const deadline = now() + timeout;
+    const signals = [signal, this.#stop.signal];
+    throwIfAborted(signals);
+    while (this.status !== "current") {
+      if (!(await this.#status.changed.wait(signals, deadline - now()))) {
+        throw localError("DEADLINE", `this replica is not current, but ${this.status}: retry, or use a longer timeout`);
+      }
+    }
   }
 
   /**
@@ -233,40 +251,48 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
    * command is in the log, but this replica has stopped, has skipped it by a checkpoint, or has not applied it before the timeout
    * or the signal. `close` cancels the append; a failure of the machine does not, and closing the client waits for it.
    *
+   * While a live replica of an older release cannot apply the command, the proposal waits, and so do later ones. At the timeout it
+   * fails with a NotAppendedError that names that pod.
+   *
    * A retry with the same `key` returns the first result, or fails with AlreadyAppliedError.
    */
   async propose(command: NewEntry, options?: AppendOptions): Promise<ReturnType<M["apply"]>> {
     const entry = validateEntry(command, "command");
     const checked = validateAppendOptions(options);
-    if (
-      this.#query &&
-      !matches(this.#query, entry.type || checked.type || "", [...(entry.tags ?? []), ...(checked.tags ?? [])])
-    ) {
+    const type = entry.type || checked.type || "";
+    const tags = [...(entry.tags ?? []), ...(checked.tags ?? [])];
+    if (this.#query && !matches(this.#query, type, tags)) {
       throw new RangeError("the command does not match the replica's query: give it the type or the tags");
     }
     this.#stop.signal.throwIfAborted();
     checked.signal?.throwIfAborted();
     const deadline = now() + (checked.timeout ?? this.#log.timeout);
-    const proposal = { since: this.#applied, append: new AbortController() };
+    const proposal = { since: this.applied, append: new AbortController() };
     const removeListener = onAbort([checked.signal], (reason) => proposal.append.abort(reason));
-    this.#proposals.add(proposal);
+    const { signal } = proposal.append;
+    this.#progress.proposals.add(proposal);
     try {
-      const { firstIndex } = await this.#log.append(entry, { ...checked, signal: proposal.append.signal });
+      const { firstIndex } = await (this.#admission.isNeeded
+        ? this.#admission.pass({ type, tags, deadline, signal }, (timeout) =>
+            this.#log.append(entry, { ...checked, timeout, signal }),
+          )
+        : this.#log.append(entry, { ...checked, signal }));
       return (await this.#resultAt(firstIndex, deadline, checked.signal)) as ReturnType<M["apply"]>;
     } finally {
       removeListener();
-      this.#proposals.delete(proposal);
+      this.#progress.proposals.delete(proposal);
     }
   }
 
   async #resultAt(index: number, deadline: number, signal: AbortSignal | undefined): Promise<unknown> {
-    const isApplied = await this.#waitUntilApplied(index, deadline, [signal, this.#stop.signal]).catch((error: unknown) => {
+    const signals = [signal, this.#stop.signal];
+    const isApplied = await this.#progress.waitUntilApplied(index, deadline, signals).catch((error: unknown) => {
       if (signal?.aborted) throw new ResultUnknownError(index, "BEHIND", "the proposal was cancelled", error);
       if (error instanceof MachineFailedError && error.index === index) throw error;
       throw new ResultUnknownError(index, error instanceof SynodError ? error.reason : "CLOSED", messageOf(error), error);
     });
     if (!isApplied) throw new ResultUnknownError(index, "BEHIND", "this replica has not applied it before the timeout");
-    const outcome = this.#outcomes.get(index);
+    const outcome = this.#progress.outcomeAt(index);
     if (!outcome) throw new AlreadyAppliedError(index);
     if ("error" in outcome) throw outcome.error;
     return outcome.result;
@@ -281,13 +307,21 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   async query<T>(read: (machine: M) => T, options?: QueryOptions): Promise<T> {
     validate.synchronousFunction(read, "read");
     const { local = false, timeout = this.#log.timeout, signal } = validate.options(options, QUERY_OPTIONS);
-    const policy = { deadline: now() + timeout, signals: [signal, this.#stop.signal] };
+    const deadline = now() + timeout;
+    const signals = [signal, this.#stop.signal];
+    const progress = this.#progress;
     // A local query also yields, so that one from within `apply` cannot see a half-applied entry.
-    const tail = await (local ? 0 : retry(policy, (timeout) => this.#sharedTail(policy.signals, timeout)));
-    if (this.#applied < tail && !(await this.#waitUntilApplied(tail, policy.deadline, policy.signals))) {
-      throw localError("BEHIND", `this replica has applied index ${this.#applied} of ${tail}: retry, or use a longer timeout`);
+    const index = await (local ? 0 : this.#link.sync(deadline, signals));
+    // A restore may begin during either wait, so both conditions are checked again until they hold together.
+    while (progress.applied < index || !progress.isReadable) {
+      if (!(await progress.waitUntilApplied(index, deadline, signals))) {
+        throw localError("BEHIND", `this replica has applied index ${this.applied} of ${index}: retry, or use a longer timeout`);
+      }
+      if (!(await progress.waitUntilReadable(deadline, signals))) {
+        throw localError("BEHIND", "this replica is restoring a checkpoint or checking an entry: retry, or use a longer timeout");
+      }
     }
-    throwIfAborted(policy.signals);
+    throwIfAborted(signals);
     return synchronous(read(this.#machine), "read");
   }
 
@@ -297,8 +331,8 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
    */
   async close(): Promise<void> {
     this.#stop.abort(this.#closed);
-    for (const { append } of this.#proposals) append.abort(toAppendError({ kind: "unknown", error: this.#closed }));
-    await this.#tasks;
+    for (const { append } of this.#progress.proposals) append.abort(toAppendError({ kind: "unknown", error: this.#closed }));
+    await this.#running;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
@@ -308,204 +342,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   #fail(error: unknown): void {
     if (this.#stop.signal.aborted) return;
     this.#stop.abort(error);
-    if (!hasReason(error, "CLOSED")) warn(`the replica has stopped: ${messageOf(error)}`);
-  }
-
-  /** The last index, read after this call. Callers that arrive while one request is in flight share the next one. */
-  async #sharedTail(signals: Signals, timeout: number): Promise<number> {
-    this.#nextTail ??= this.#tailInFlight.then(() => {
-      // It ends before an attempt of the caller does, so that the caller learns the member's reason.
-      const tail = this.#readIndex({ timeout: ATTEMPT_TIMEOUT / 2, signal: this.#stop.signal });
-      this.#nextTail = undefined;
-      this.#tailInFlight = tail.catch(() => undefined);
-      return tail;
-    });
-    const tail = this.#nextTail;
-    const settled = new Notifier();
-    const notify = (): void => settled.notify();
-    tail.then(notify, notify);
-    if (!(await settled.wait(signals, timeout))) throw deadlineError();
-    return tail;
-  }
-
-  /**
-   * The index that a linearizable query waits for. The tail would do, but a subscription reports its progress over entries that
-   * do not match only about once a second.
-   */
-  async #readIndex(options: RequestOptions): Promise<number> {
-    if (this.#query) {
-      const applied = this.#applied;
-      const one = { ...options, query: this.#query, raw: true, limit: 1 };
-      try {
-        if ((await this.#log.read(applied + 1, one).next()).done) return applied;
-        for await (const last of this.#log.read(undefined, { ...one, reverse: true })) return last.index;
-      } catch (error) {
-        if (!(error instanceof CompactedError)) throw error;
-      }
-    }
-    return this.#log.tail(options);
-  }
-
-  /** Resolves to false at the deadline. */
-  async #waitUntilApplied(index: number, deadline: number, signals: Signals): Promise<boolean> {
-    if (this.#applied >= index) return true;
-    const waiters = this.#waiters.get(index) ?? new Notifier();
-    this.#waiters.set(index, waiters);
-    return waiters.wait(signals, deadline - now());
-  }
-
-  /** Moves the position, and wakes those who wait for an index up to it. */
-  #advance(index: number): void {
-    const previous = this.#applied;
-    this.#applied = index;
-    const reached = index === previous + 1 ? [index] : [...this.#waiters.keys()].filter((awaited) => awaited <= index);
-    for (const awaited of reached) {
-      this.#waiters.get(awaited)?.notify();
-      this.#waiters.delete(awaited);
-    }
-  }
-
-  #subscribe(options: RequestOptions): Promise<Subscription> {
-    // Every replica must apply the same entries, whenever it reads them.
-    return this.#log.subscribe(this.#applied + 1, { ...options, query: this.#query, raw: true });
-  }
-
-  #ensureCheckpoint(options: RequestOptions): Promise<boolean> {
-    return ensureCheckpoint(this.#checkpoints, this.#applied, () => takeSnapshot(this.#machine, this.#applied), options);
-  }
-
-  /**
-   * Resolves once there is a checkpoint, or the grant may not save any. The log accepts none before its last removal, so a new
-   * replica with a query has to get past that first.
-   */
-  async #protectCommands(options: RequestOptions): Promise<void> {
-    const signals = [options.signal, this.#stop.signal];
-    let removed = 0;
-    // The request also ends the wait if the log becomes unreachable.
-    while ((await this.#checkpoints.list(options)).length === 0) {
-      if (!(await this.#waitUntilApplied(removed, now() + IDLE_INTERVAL, signals))) continue;
-      throwIfAborted(signals);
-      const index = this.#applied;
-      try {
-        await this.#checkpoints.save(index, takeSnapshot(this.#machine, index), options);
-        this.#checkpointer.observe(index);
-        return;
-      } catch (error) {
-        if (error instanceof CompactedError) removed = error.firstIndex - 1;
-        else if (hasReason(error, "CONFLICT", "CHECKPOINT") || hasReason(error, "PERMISSION_DENIED")) return;
-        else throw error;
-      }
-    }
-  }
-
-  /** Continues from the machine's position if it has one and the log has the later entries, or else from a checkpoint. */
-  async #resume(position: Position | undefined, time: Date | undefined, timeout: number | undefined): Promise<Subscription> {
-    if (!position?.index) return this.#restoreAndSubscribe(timeout);
-    const options = { timeout, signal: this.#stop.signal };
-    await this.#log.checkPosition(position, options);
-    if (time) await this.#checkPositionTime(position.index, time, options);
-    this.#applied = position.index;
-    await this.#ensureCheckpoint(options);
-    try {
-      return await this.#subscribe(options);
-    } catch (error) {
-      if (!(error instanceof CompactedError)) throw error;
-      return this.#restoreAndSubscribe(timeout);
-    }
-  }
-
-  /** Times never decrease along a log. A later time at or before the position was therefore appended after a rollback. */
-  async #checkPositionTime(index: number, time: Date, options: RequestOptions): Promise<void> {
-    for await (const entry of this.#log.read(index, { ...options, reverse: true, retainedOnly: true, limit: 1 })) {
-      if (entry.time && entry.time > time) {
-        const message = "the log was rolled back, and has another entry at the position: rebuild your copy, without a position";
-        throw localError("OTHER_LOG", message);
-      }
-    }
-  }
-
-  /** The matches of the query. Meanwhile the position passes other entries, so that checkpoints do not hold those for ever. */
-  async *#commands(subscription: Subscription): AsyncGenerator<Entry> {
-    for (;;) {
-      try {
-        const { done, value } = await subscription.next({ timeout: IDLE_INTERVAL });
-        if (done) return;
-        yield value;
-      } catch (error) {
-        if (!hasReason(error, "DEADLINE")) throw error;
-        this.#advance(Math.max(this.#applied, subscription.through));
-        this.#checkpointer.saveIfDue();
-      }
-    }
-  }
-
-  /** Restores the newest checkpoint, and subscribes to the entries after the state. */
-  async #restoreAndSubscribe(timeout?: number): Promise<Subscription> {
-    const options = { timeout, signal: this.#stop.signal };
-    let trimmedAfter = -1;
-    for (;;) {
-      try {
-        await this.#restore(options);
-        return await this.#subscribe(options);
-      } catch (error) {
-        // Newer checkpoints may have replaced this one during its transfer, or allowed a trim past it.
-        if (hasReason(error, "NOT_FOUND", "CHECKPOINT")) continue;
-        if (!(error instanceof CompactedError)) throw error;
-        if (this.#applied <= trimmedAfter) throw unrecoverableError(error);
-        trimmedAfter = this.#applied;
-      }
-    }
-  }
-
-  async #restore(options: RequestOptions): Promise<void> {
-    if (!(await this.#ensureCheckpoint(options))) return;
-    const checkpoint = await this.#checkpoints.fetch(undefined, options);
-    const { index } = checkpoint;
-    const state = await checkpoint.bytes();
-    this.#stop.signal.throwIfAborted();
-    if (index < this.#applied) return;
-    restoreState(this.#machine, index, state);
-    this.#advance(index);
-    this.#checkpointer.observe(index);
-  }
-
-  /** Applies entries until the replica stops, and then rejects. */
-  async #follow(first: Subscription): Promise<never> {
-    const policy = { deadline: Infinity, signals: [this.#stop.signal], shouldRetry: isReconnectable };
-    for (let subscription = first; ; subscription = await retry(policy, () => this.#restoreAndSubscribe())) {
-      try {
-        let sliceEnd = 0;
-        for await (const entry of this.#query ? this.#commands(subscription) : subscription) {
-          if (now() > sliceEnd) {
-            await setImmediate();
-            sliceEnd = now() + TIME_SLICE;
-          }
-          this.#apply(entry);
-        }
-      } catch (error) {
-        // The log was trimmed up to a checkpoint while this replica was behind.
-        if (!hasReason(error, "COMPACTED")) throw error;
-      }
-    }
-  }
-
-  #apply(entry: Entry): void {
-    const { index } = entry;
-    this.#stop.signal.throwIfAborted();
-    try {
-      this.#outcomes.set(index, applyEntry(this.#machine, entry));
-    } catch (error) {
-      // At once, before a query can see the half-applied state.
-      this.#fail(error);
-      throw error;
-    }
-    this.#advance(index);
-    const [oldest] = this.#proposals;
-    for (const retained of this.#outcomes.keys()) {
-      // The index of a pending proposal is not known here: any later result may be its own.
-      if (this.#outcomes.size <= RETAINED_RESULTS || retained > (oldest?.since ?? Infinity)) break;
-      this.#outcomes.delete(retained);
-    }
-    this.#checkpointer.saveIfDue();
+    // The caller of a start that fails gets the error itself.
+    if (this.#follower.isStarted && !hasReason(error, "CLOSED")) warn(`the replica has stopped: ${messageOf(error)}`);
   }
 }

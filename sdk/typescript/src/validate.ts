@@ -117,6 +117,12 @@ export function bytes(value: unknown, name: string): Buffer {
   return Buffer.from(value);
 }
 
+/** A string or a Uint8Array, without a copy: for a value that is used at once. */
+export function textOrBytes(value: unknown, name: string): string | Uint8Array {
+  if (typeof value === "string" || types.isUint8Array(value)) return value;
+  throw wrongType(name, "a string or a Uint8Array", value);
+}
+
 export function date(value: unknown, name: string): Date {
   if (!types.isDate(value)) throw wrongType(name, "a Date", value);
   if (Number.isNaN(value.getTime())) throw new RangeError(`${name} is an invalid Date`);

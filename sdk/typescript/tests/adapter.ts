@@ -34,30 +34,13 @@ import {
   versionIs,
 } from "@synod/client";
 import { AlreadyAppliedError, InvalidEntryError, MachineFailedError, Replica, ResultUnknownError } from "@synod/client/machine";
-import { Store } from "../examples/store.js";
+import { type TestStore, testStore } from "./adapter-machine.js";
 
 // biome-ignore lint/suspicious/noExplicitAny: arguments reach the SDK unchecked, as they do from JavaScript
 type Unchecked = any;
 
 /** The arguments of a request, its client, and the options that every request takes. */
 type Handler = (args: Record<string, Unchecked>, log: Client, options: Unchecked) => Promise<unknown>;
-
-/** The example's store, with the two commands that the suite adds. */
-class TestStore extends Store {
-  constructor(readonly log: Client) {
-    super();
-  }
-
-  override apply(entry: Entry): string | undefined {
-    if (entry.text.startsWith('{"fail":')) {
-      this.values.set(JSON.parse(entry.text).fail, "half");
-      throw new Error("failed on purpose");
-    }
-    if (entry.text !== '{"tail":true}') return super.apply(entry);
-    this.log.tail().catch(() => undefined);
-    return undefined;
-  }
-}
 
 const claimSource = (log: Client, { name, queues, weights }: Record<string, Unchecked>): QueueSet =>
   name === undefined ? log.queueSet(queues ?? weights) : log.queue(name);
@@ -112,7 +95,7 @@ const clients = new Map<string | undefined, Client>([[undefined, defaultClient]]
 const events: string[] = [];
 defaultClient.onConnection((event) => events.push(event));
 const subscriptions: Subscription[] = [];
-let replica: Replica<Store> | undefined;
+const replicas = new Map<string, { replica: Replica<TestStore>; changes: string[] }>();
 let worker: TestWorker | undefined;
 const jobs = new Map<string, Job>();
 const locks = new Map<number, HeldLock>();
@@ -540,30 +523,45 @@ const handlers: Record<string, Handler> = {
     return {};
   },
   checkpoints: async ({ name = "" }, log, options) => ({
-    checkpoints: (await log.checkpoints.named(name).list(options)).map(formatCheckpoint),
+    checkpoints: (await log.checkpoints.named(name).list(options)).map((listed) => ({
+      ...formatCheckpoint(listed),
+      valid_through: listed.validThrough,
+    })),
   }),
-  async machine_start({ name, checkpoint_every, checkpoint_interval_ms, log_id, index, position_time }, log, common) {
+  async machine_start({ replica: label = "", index, position_time, digest, scratch, streamed, quirk, ...args }, log, common) {
+    const changes: string[] = [];
     const options = {
       ...common,
-      position: index === undefined ? undefined : { logId: log_id, index },
+      query: args["query"],
+      tombstones: args["tombstones"],
+      release: args["release"],
+      onStatus: (status: string) => changes.push(status),
+      position: index === undefined ? undefined : { logId: args["log_id"], index },
       positionTime: position_time && new Date(position_time),
-      checkpointName: name,
-      checkpointEvery: checkpoint_every,
-      checkpointInterval: checkpoint_interval_ms,
+      checkpointName: args["name"],
+      checkpointEvery: args["checkpoint_every"],
+      checkpointInterval: args["checkpoint_interval_ms"],
     };
-    replica = await Replica.start(log, new TestStore(log), options);
+    const replica = await Replica.start(log, testStore(log, { digest, scratch, streamed, quirk }), options);
+    replicas.set(label, { replica, changes });
     return { checkpoint: replica.startedFrom };
   },
-  async machine_propose({ command, key }, _, options) {
+  async machine_propose({ replica = "", command, key, type, tags }, _, options) {
     const bytes = Buffer.from(JSON.stringify(command));
-    const result = existing(replica, "machine").propose(bytes, { ...options, key });
+    const result = existing(replicas.get(replica), "machine").replica.propose(bytes, { ...options, key, type, tags });
     overwrite(bytes);
     return { result: (await result) ?? null };
   },
-  async machine_query({ key, local }, _, options) {
-    return { value: (await existing(replica, "machine").query(({ values }) => values.get(key), { ...options, local })) ?? null };
+  async machine_query({ replica: label = "", key, local }, _, options) {
+    const { replica } = existing(replicas.get(label), "machine");
+    return { value: (await replica.query(({ store }) => store.values.get(key), { ...options, local })) ?? null };
   },
-  machine_stop: async () => replica?.close(),
+  async machine_status({ replica: label = "", wait }, _, options) {
+    const { replica, changes } = existing(replicas.get(label), "machine");
+    if (wait) await replica.waitUntilCurrent(options);
+    return { status: replica.status, changes, checkpoint: replica.checkpoint };
+  },
+  machine_stop: async ({ replica = "" }) => replicas.get(replica)?.replica.close(),
 };
 
 const KINDS = [

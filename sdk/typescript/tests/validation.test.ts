@@ -72,6 +72,10 @@ const rejections: Case<Promise<unknown>>[] = [
   [() => Replica.start(log, { ...machine, async apply() {} }), TypeError, /^machine.apply must be synchronous/],
   [() => Replica.start(log, unchecked({ ...machine, async snapshot() {} })), TypeError, /^machine.snapshot must be synchronous/],
   [() => Replica.start(log, { ...machine, async restore() {} }), TypeError, /^machine.restore must be synchronous/],
+  [() => Replica.start(log, unchecked({ ...machine, async digest() {} })), TypeError, /^machine.digest must be synchronous/],
+  [() => Replica.start(log, machine, { release: "x".repeat(65) }), RangeError, /^release must have 1 to 64 bytes/],
+  [() => Replica.start(log, machine, { tombstones: ["user:17"] }), RangeError, /tombstones must not have a colon/],
+  [() => Replica.start(log, machine, unchecked({ onStatus: 1 })), TypeError, /^onStatus must be a function/],
   [() => Replica.start(log, machine, unchecked({ checkpoint_every: 1 })), TypeError, /did you mean "checkpointEvery"/],
   [() => startCluster(unchecked({ members: 1 })), TypeError, /"members"/],
 ];
