@@ -1,7 +1,7 @@
 //! A replicated key-value store behind HTTP, to copy. Run one beside each member of a log.
 use axum::extract::{Path, State};
 use axum::{Router, http::StatusCode, routing::get, routing::put};
-use serde_json::{from_slice, json};
+use serde_json::{Map, from_slice, from_value, json};
 use std::{collections::BTreeMap, error::Error};
 use synod_client::machine::{ApplyError, Machine, Replica};
 use synod_client::{Client, Entry};
@@ -13,8 +13,10 @@ struct Store(BTreeMap<String, String>);
 impl Machine for Store {
     type Output = ();
     fn apply(&mut self, entry: &Entry) -> Result<(), ApplyError> {
-        // Every replica skips what is no command.
-        let values: BTreeMap<_, _> = from_slice(&entry.payload).map_err(ApplyError::invalid_entry)?;
+        // Every replica skips what is no JSON object. An object that only a later release understands stops this one.
+        let command: Map<_, _> = from_slice(&entry.payload).map_err(ApplyError::invalid_entry)?;
+        let values: BTreeMap<_, _> =
+            from_value(command.into()).map_err(|error| ApplyError::Fatal(error.into()))?;
         Ok(self.0.extend(values))
     }
     fn snapshot(&self) -> Vec<u8> {
@@ -22,6 +24,9 @@ impl Machine for Store {
     }
     fn restore(&mut self, state: &[u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
         Ok(self.0 = from_slice(state)?)
+    }
+    fn digest(&self) -> Option<Vec<u8>> {
+        Some(self.snapshot()) // the map is sorted, so equal states have equal snapshots
     }
 }
 

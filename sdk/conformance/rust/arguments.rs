@@ -1,5 +1,6 @@
 //! The arguments of calls, and the values in answers, as JSON has them.
 
+use crate::machine::Quirk;
 use crate::problem::Problem;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -77,6 +78,16 @@ pub(crate) struct Arguments {
     pub(crate) position_time: Option<OffsetDateTime>,
     pub(crate) local: bool,
     pub(crate) command: Value,
+    pub(crate) r#type: Option<String>,
+    pub(crate) tags: Vec<String>,
+    pub(crate) replica: String,
+    pub(crate) tombstones: Vec<String>,
+    pub(crate) release: Option<String>,
+    pub(crate) digest: bool,
+    pub(crate) scratch: bool,
+    pub(crate) streamed: bool,
+    pub(crate) quirk: Option<Quirk>,
+    pub(crate) wait: bool,
     pub(crate) due_ms: Option<u64>,
     pub(crate) cancel: Option<JsonCancellation>,
     pub(crate) job_timeout_ms: Option<u64>,

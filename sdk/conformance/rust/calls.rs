@@ -3,10 +3,10 @@
 use crate::arguments::{self, Arguments, Payload, StartArgument};
 use crate::coordination::{Coordination, schedule_call};
 use crate::decisions::decide;
-use crate::machine::TestMachine;
 use crate::problem::Problem;
 use crate::projections::project;
 use crate::queues::Queues;
+use crate::replicas::Replicas;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
@@ -14,10 +14,9 @@ use std::collections::HashMap;
 use std::io::Cursor;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_client::machine::{Replica, ReplicaOptions};
 use synod_client::{
     AppendOptions, Cancellation, Client, ConnectionEvent, Deduplication, IdempotencyKey, ListOptions,
-    LoadOptions, NewEntry, Position, ReadOptions, RegisterOptions, SubscribeOptions, Subscription,
+    LoadOptions, NewEntry, ReadOptions, RegisterOptions, SubscribeOptions, Subscription,
 };
 
 /// A subscription, and whether it was closed. Closing one is dropping it.
@@ -30,7 +29,6 @@ struct State {
     on_lost: Option<Vec<NewEntry>>,
     clients: HashMap<String, Client>,
     streams: Vec<Stream>,
-    replica: Option<Replica<TestMachine>>,
 }
 
 /// The client, and what calls leave open.
@@ -40,13 +38,19 @@ pub(crate) struct Adapter {
     state: Arc<Mutex<State>>,
     queues: Arc<Queues>,
     coordination: Arc<Coordination>,
+    replicas: Arc<Replicas>,
 }
 
 impl Adapter {
     pub(crate) fn new(client: Client) -> Adapter {
         let mut events = client.connection_events();
-        let adapter =
-            Adapter { client, state: Arc::default(), queues: Arc::default(), coordination: Arc::default() };
+        let adapter = Adapter {
+            client,
+            state: Arc::default(),
+            queues: Arc::default(),
+            coordination: Arc::default(),
+            replicas: Arc::default(),
+        };
         let listener = adapter.clone();
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
@@ -107,7 +111,7 @@ impl Adapter {
                 "schedule" | "schedules" => schedule_call(call, &self.client(&arguments)?, &arguments).await,
                 "consumer" | "consumers" => self.consumer(call, &arguments).await,
                 "checkpoint" | "checkpoints" => self.checkpoint(call, &arguments).await,
-                "machine" => self.machine(call, &arguments).await,
+                "machine" => self.replicas.call(call, self.client(&arguments)?, &arguments).await,
                 _ => self.cluster(call, &arguments).await,
             }
         };
@@ -376,53 +380,12 @@ impl Adapter {
             "checkpoint_delete" => Ok(checkpoints.delete().await.map(|()| json!({}))?),
             "checkpoints" => {
                 let list = checkpoints.list().await?;
-                let list: Vec<Value> =
-                    list.iter().map(|listed| arguments::checkpoint_to_json(&listed.checkpoint)).collect();
-                Ok(json!({"checkpoints": list}))
-            }
-            _ => unknown_call(call),
-        }
-    }
-
-    async fn machine(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
-        if call == "machine_start" {
-            let defaults = ReplicaOptions::default();
-            let position = arguments.log_id.clone().zip(arguments.index);
-            let options = ReplicaOptions {
-                position: position.map(|(log_id, index)| Position { log_id, index }),
-                position_time: arguments.position_time.map(Into::into),
-                checkpoint_name: arguments.name.clone(),
-                checkpoint_every: arguments.checkpoint_every.or(defaults.checkpoint_every),
-                checkpoint_interval: arguments
-                    .checkpoint_interval_ms
-                    .map(Duration::from_millis)
-                    .or(defaults.checkpoint_interval),
-                ..ReplicaOptions::default()
-            };
-            let client = self.client(arguments)?;
-            let replica = Replica::start_with(client.clone(), TestMachine::new(client), options).await?;
-            let checkpoint = replica.started_at();
-            self.state().replica = Some(replica);
-            return Ok(json!({"checkpoint": checkpoint}));
-        }
-        let replica = self.state().replica.clone().ok_or_else(|| Problem::usage("no machine runs"))?;
-        let replica = arguments.timeout().into_iter().fold(replica, Replica::timeout);
-        match call {
-            "machine_propose" => {
-                let key = arguments.key.clone().map(IdempotencyKey::new);
-                let deduplication = key.map_or(Deduplication::Session, Deduplication::Key);
-                let options = AppendOptions { deduplication, ..AppendOptions::default() };
-                Ok(json!({"result": replica.propose_with(arguments.command.to_string(), options).await?}))
-            }
-            "machine_query" => {
-                let read = |machine: &TestMachine| machine.get(arguments.key.as_deref().unwrap_or_default());
-                let value =
-                    if arguments.local { replica.query_local(read)? } else { replica.query(read).await? };
-                Ok(json!({"value": value}))
-            }
-            "machine_stop" => {
-                replica.close();
-                Ok(json!({}))
+                let list = list.iter().map(|listed| {
+                    let mut formatted = arguments::checkpoint_to_json(&listed.checkpoint);
+                    formatted["valid_through"] = listed.valid_through.into();
+                    formatted
+                });
+                Ok(json!({"checkpoints": Vec::from_iter(list)}))
             }
             _ => unknown_call(call),
         }

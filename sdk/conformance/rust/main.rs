@@ -11,6 +11,7 @@ mod machine;
 mod problem;
 mod projections;
 mod queues;
+mod replicas;
 
 use calls::Adapter;
 use problem::Problem;

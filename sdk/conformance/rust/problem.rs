@@ -16,6 +16,8 @@ pub(crate) enum Problem {
     ConditionFailed(u64),
     /// The kind, the index, and the message.
     Machine(&'static str, u64, String),
+    /// The member has stopped a replica, perhaps at an index.
+    Incompatible(Option<u64>, Box<RequestError>),
     Other(String),
 }
 
@@ -40,6 +42,11 @@ impl Problem {
             }
             Problem::Machine(kind, index, message) => {
                 json!({"kind": kind, "message": message, "metadata": {"index": index}})
+            }
+            Problem::Incompatible(index, error) => {
+                let mut formatted = Problem::Request("request", error.clone()).to_json();
+                formatted["metadata"]["conflict"] = json!(index);
+                formatted
             }
             Problem::Other(message) => json!({"kind": "request", "message": message}),
         }
@@ -80,6 +87,7 @@ impl From<ReplicaError> for Problem {
     fn from(error: ReplicaError) -> Problem {
         match error {
             ReplicaError::Request(error) => error.into(),
+            ReplicaError::Incompatible { index, error } => Problem::Incompatible(index, error),
             ReplicaError::MachineFailed { index, .. } => {
                 Problem::Machine("machine_failed", index, error.to_string())
             }

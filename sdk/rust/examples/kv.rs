@@ -18,7 +18,9 @@ impl Machine for Store {
         match (command["set"][0].as_str(), command["set"][1].as_str(), command["delete"].as_str()) {
             (Some(key), Some(value), _) => Ok(self.0.insert(key.into(), value.into())),
             (_, _, Some(key)) => Ok(self.0.remove(key)),
-            _ => Err(ApplyError::invalid_entry("neither set nor delete")),
+            // A later release may know this command, and skipping it here would leave the replicas with different states.
+            _ if command.is_object() => Err(ApplyError::Fatal(format!("unknown command: {command}").into())),
+            _ => Err(ApplyError::invalid_entry("a command is a JSON object")),
         }
     }
 
@@ -29,6 +31,11 @@ impl Machine for Store {
     fn restore(&mut self, state: &[u8]) -> Result<(), Box<dyn Error + Send + Sync>> {
         self.0 = from_slice(state)?;
         Ok(())
+    }
+
+    fn digest(&self) -> Option<Vec<u8>> {
+        // The map is sorted, so equal states have equal snapshots.
+        Some(self.snapshot())
     }
 }
 

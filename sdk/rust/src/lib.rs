@@ -275,15 +275,6 @@ impl Client {
             .ok_or_else(|| RequestError::local(Reason::Internal, "the member sent no log id"))
     }
 
-    /// Whether the log has taken over from `former` by switchovers, so that the indexes of that log are valid.
-    #[cfg(feature = "machine")]
-    async fn continues(&self, former: &str) -> Result<bool, RequestError> {
-        let send =
-            |request| async { ClusterClient::new(self.channels.requests.clone()).server_info(request).await };
-        let info = retry::with_retries(self.timeout, ServerInfoRequest {}, send).await?;
-        Ok(info.succession.iter().any(|log| log == former))
-    }
-
     /// Returns the future events of this client's connections, for log messages or a readiness probe. The
     /// application need not react: requests open and reopen connections automatically.
     pub fn connection_events(&self) -> ConnectionEvents {

@@ -49,6 +49,8 @@ impl Fetched {
     /// # Errors
     /// See [`RequestError`]; `Reason::Unavailable` if no reachable member has the state.
     pub async fn chunk(&mut self) -> Result<Option<Bytes>, RequestError> {
+        // The time that the caller has spent on the last chunk is no stall of the transfer.
+        self.timeout.record_progress();
         while self.offset < self.checkpoint.length {
             let error = match self.advance().await {
                 Ok(bytes) => return Ok(Some(bytes)),

@@ -69,6 +69,9 @@ pub struct ListedCheckpoint {
     pub checkpoint: Checkpoint,
     /// Whether the member that was asked has it on disk. If not, it fetches it from another.
     pub here: bool,
+    /// The checkpoint is the state at every index up to this one, because its machine has had no input since. Read the log after
+    /// this index.
+    pub valid_through: u64,
 }
 
 /// Progress of a transfer.
@@ -116,6 +119,9 @@ pub struct Checkpoints {
     timeout: Duration,
     consistency: Consistency,
     observer: Observer,
+    /// Set only in a save that the member has asked a replica for: its ticket, and the fingerprint of the machine's digest.
+    ticket: Bytes,
+    fingerprint: Bytes,
 }
 
 impl fmt::Debug for Checkpoints {
@@ -133,6 +139,8 @@ impl Client {
             timeout: STALL_TIMEOUT,
             consistency: Consistency::Linearizable,
             observer: Arc::new(|_| {}),
+            ticket: Bytes::new(),
+            fingerprint: Bytes::new(),
         }
     }
 }
@@ -232,6 +240,17 @@ impl Checkpoints {
         self
     }
 
+    #[cfg(feature = "machine")]
+    pub(crate) fn with_ticket(self, ticket: Bytes, fingerprint: Bytes) -> Checkpoints {
+        Checkpoints { ticket, fingerprint, ..self }
+    }
+
+    /// Returns the first part of a save whose length is not known.
+    fn begin(&self, index: u64) -> SaveBegin {
+        let (ticket, fingerprint) = (self.ticket.clone(), self.fingerprint.clone());
+        SaveBegin { name: self.name.clone(), index, ticket, fingerprint, ..SaveBegin::default() }
+    }
+
     fn service(&self) -> CheckpointsClient<Transport> {
         CheckpointsClient::new(self.client.channels.checkpoints.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -261,6 +280,8 @@ impl Checkpoints {
             digest.update(&buffer[..count]);
             length += count as u64;
             (self.observer)(Progress::Read(length));
+            // A state in memory is always ready, so hashing a large one would keep all other tasks off this thread.
+            tokio::task::yield_now().await;
         }
         let wanted = Checkpoint { index, length, digest: digest.finalize().into() };
         let timeout = StallTimer::new(self.timeout);
@@ -289,7 +310,7 @@ impl Checkpoints {
     {
         let timeout = StallTimer::new(self.timeout);
         let mut whole = None;
-        let begin = SaveBegin { name: self.name.clone(), index, ..SaveBegin::default() };
+        let begin = self.begin(index);
         let sent = timeout.run_unless_stalled(self.stream(begin, &mut state, &timeout, &mut whole)).await;
         let mut error = match sent {
             Err(CheckpointError::Request(error)) => error,
@@ -352,12 +373,10 @@ impl Checkpoints {
         state.seek(SeekFrom::Start(offset)).await?;
         let Checkpoint { index, length, digest } = *wanted;
         let begin = SaveBegin {
-            name: self.name.clone(),
-            index,
             length: Some(length),
             digest: Bytes::copy_from_slice(&digest),
             offset,
-            ..SaveBegin::default()
+            ..self.begin(index)
         };
         self.stream(begin, state, timeout, &mut Some(*wanted)).await
     }
@@ -471,8 +490,10 @@ impl Checkpoints {
         };
         let list = retry::with_retries(self.client.timeout.min(self.timeout), request, call).await?;
         let listed = list.checkpoints.into_iter().map(|listed| {
+            let checkpoint = checkpoint_from_wire(listed.checkpoint)?;
             Ok(ListedCheckpoint {
-                checkpoint: checkpoint_from_wire(listed.checkpoint)?,
+                checkpoint,
+                valid_through: listed.valid_through.max(checkpoint.index),
                 here: listed.here,
                 name: listed.name,
             })
@@ -497,10 +518,27 @@ impl Checkpoints {
     /// # Errors
     /// See [`RequestError`]; `Reason::NotFound` if there is none.
     pub async fn fetch(&self, index: Option<u64>) -> Result<Fetched, RequestError> {
+        self.fetch_matching(index, Bytes::new()).await
+    }
+
+    /// Fetches a checkpoint that a member has named. Its digest identifies it, so the fetch needs no quorum.
+    #[cfg(feature = "machine")]
+    pub(crate) async fn fetch_exactly(&self, wanted: &v1::Checkpoint) -> Result<Fetched, RequestError> {
+        let local = self.clone().consistency(Consistency::Sequential);
+        match local.fetch_matching(Some(wanted.index), wanted.digest.clone()).await {
+            // The transfers of a remote client may reach another member, which does not list the checkpoint yet.
+            Err(error) if error.reason == Reason::NotFound => {
+                self.fetch_matching(Some(wanted.index), wanted.digest.clone()).await
+            }
+            fetched => fetched,
+        }
+    }
+
+    async fn fetch_matching(&self, index: Option<u64>, digest: Bytes) -> Result<Fetched, RequestError> {
         let timeout = StallTimer::new(self.timeout);
         let mut backoff = Backoff::default();
         loop {
-            let error = match timeout.run_unless_stalled(self.open(index, Bytes::new(), 0)).await {
+            let error = match timeout.run_unless_stalled(self.open(index, digest.clone(), 0)).await {
                 Ok((checkpoint, chunks)) => {
                     return Ok(Fetched::new(self.clone(), checkpoint, chunks, timeout));
                 }

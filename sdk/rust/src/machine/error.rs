@@ -7,7 +7,8 @@ use crate::error::{AppendError, RequestError};
 pub enum ApplyError {
     /// The entry cannot be parsed, and the state is unchanged. Every replica skips it and logs a warning.
     ///
-    /// All replicas must agree on this. For an entry that a later version might understand, return [`ApplyError::Fatal`].
+    /// A replica stops if it skips an entry that another has applied. For an entry that a later version might understand,
+    /// return [`ApplyError::Fatal`].
     InvalidEntry(String),
     /// The replica stops.
     Fatal(Box<dyn std::error::Error + Send + Sync>),
@@ -30,12 +31,21 @@ pub enum ReplicaError {
     /// A method of the machine failed or panicked.
     #[error("the replica has stopped: {method} failed at index {index}: {message}")]
     MachineFailed {
-        /// `apply`, `snapshot` or `restore`.
+        /// `apply`, `snapshot`, `restore`, `digest` or `scratch`.
         method: &'static str,
         /// Index of the entry or checkpoint.
         index: u64,
         /// The machine's error, or the message of its panic.
         message: String,
+    },
+    /// The member has stopped the replica, because its code does not fit the other replicas or the log. With `Reason::Diverged`
+    /// its state differs, or its release was stopped for that before. With `Reason::Conflict` its query does not fit the commands.
+    #[error("the replica has stopped: {error}")]
+    Incompatible {
+        /// The index at which the replica has stopped, if the member has named one.
+        index: Option<u64>,
+        /// The member's error, whose message says what to do.
+        error: Box<RequestError>,
     },
 }
 
