@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use std::time::Duration;
 use synod_log::value::{CheckpointOperation, Operation};
-use synod_log::{Digest, Index, names};
+use synod_log::{Digest, Index, Settings, names};
 use synod_member::failure::{self, Result, invalid};
 use synod_member::maintenance::checkpoints::{Error, SaveTarget, Upload, from_proto, to_proto};
 use synod_proto::v1::{
@@ -63,10 +63,18 @@ impl Service {
             failure::rejected(Reason::Backpressure, message).retry_after(BUSY_RETRY_HINT)
         })?;
         let SaveBegin { index, length, digest, offset, name, ticket, fingerprint } = begin;
+        let name = context.checkpoint_name(name)?;
+        // A replica always has a ticket, but a log below the level of machines cannot record one.
+        let has_level = self
+            .shared
+            .handle()
+            .summary()
+            .settings
+            .is_some_and(|settings| settings.format_level >= Settings::MACHINES_LEVEL);
         let target = SaveTarget {
-            name: context.checkpoint_name(name)?,
+            name,
             share: context.share(),
-            ticket: parse_ticket(ticket)?,
+            ticket: parse_ticket(ticket)?.filter(|_| has_level),
             fingerprint: parse_digest(&fingerprint)?,
         };
         let announced = match (length, parse_digest(&digest)?) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use synod_log::checkpoints::Checkpoints;
 use synod_log::history::Range;
 use synod_log::machines::hosting::Step;
-use synod_log::machines::{MachineAction, MachineOperation, Machines, Search};
+use synod_log::machines::{MachineAction, MachineOperation, Machines, ReplicaName, Search};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Position, StatusSummary, TailReader};
 use synod_member::replica::log_view::{Page, ReadError, ReadView, Scan, with_view};
@@ -44,6 +44,7 @@ pub(super) struct Follower {
     service: Arc<Service>,
     context: RequestContext,
     session: Session,
+    replica: ReplicaName,
     /// Hides the tags that the client may not read.
     selection: Selection,
     positions: watch::Receiver<Position>,
@@ -60,6 +61,7 @@ impl Follower {
         service: Arc<Service>,
         context: RequestContext,
         session: Session,
+        replica: ReplicaName,
         selection: Selection,
         permit: Permit,
     ) -> Follower {
@@ -67,6 +69,7 @@ impl Follower {
         Follower {
             service,
             context,
+            replica,
             selection,
             positions: handle.watch(),
             machines: handle.machines(),
@@ -97,7 +100,7 @@ impl Follower {
             };
             match step {
                 Step::Send(id, instruction) => {
-                    let response = messages::instruction(id, instruction, &self.selection);
+                    let response = messages::instruction(id, instruction, &self.replica, &self.selection);
                     return Ok(Message { response, _permit: permit });
                 }
                 // These are boxed, so that an idle stream does not carry their state.

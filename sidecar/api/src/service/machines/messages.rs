@@ -84,7 +84,12 @@ pub(crate) fn parse_ticket(bytes: Bytes) -> Result<Option<Ticket>> {
     ticket.map(Some).ok_or_else(|| invalid("`ticket` must be the one from the instruction to save"))
 }
 
-pub(super) fn instruction(id: u64, instruction: Instruction, selection: &Selection) -> FollowMachineResponse {
+pub(super) fn instruction(
+    id: u64,
+    instruction: Instruction,
+    replica: &ReplicaName,
+    selection: &Selection,
+) -> FollowMachineResponse {
     let instruction = match instruction {
         Instruction::Probe => None,
         Instruction::Restore(checkpoint, method) => Some(Wire::Restore(RestoreCheckpoint {
@@ -112,6 +117,7 @@ pub(super) fn instruction(id: u64, instruction: Instruction, selection: &Selecti
                 checkpoint: checkpoint.0,
                 needs_admission,
                 warning: warning.unwrap_or_default(),
+                ticket: encoding::encode(&Ticket { author: replica.clone(), is_first: false }),
             }))
         }
     };

@@ -64,7 +64,7 @@ impl Service {
             None => self.shared.identity().borrow().name.clone(),
         };
         let replica = ReplicaName { id: request.replica, pod, release: request.release.clone() };
-        let spec = messages::spec(context, replica, selection.query.clone(), &request)?;
+        let spec = messages::spec(context, replica.clone(), selection.query.clone(), &request)?;
 
         let permit = self.subscriber_permit(context)?;
         failure::ensure_active(&self.shared)?;
@@ -72,7 +72,7 @@ impl Service {
         stored_position::check(&self.shared, spec.applied, request.stored.as_ref(), context.deadline).await?;
 
         let session = self.machines.open(&self.shared, name, spec);
-        let follower = Follower::new(self.clone(), context.clone(), session, selection, permit);
+        let follower = Follower::new(self.clone(), context.clone(), session, replica, selection, permit);
         let messages = futures::stream::try_unfold(follower, |mut follower| async move {
             let message = follower.next_message().await?;
             Ok(Some((message, follower)))
