@@ -21,11 +21,12 @@ enum Table {
     Locks,
     Schedules,
     Checkpoints,
+    Machines,
     Deletions,
 }
 
 /// Each shared table, with the constant that bounds it.
-const SHARED: [(Table, &str); 9] = [
+const SHARED: [(Table, &str); 10] = [
     (Table::Sessions, "SESSION_ROWS"),
     (Table::Consumers, "CONSUMERS"),
     (Table::Queues, "QUEUES"),
@@ -34,6 +35,7 @@ const SHARED: [(Table, &str); 9] = [
     (Table::Locks, "LOCK_RECORDS"),
     (Table::Schedules, "SCHEDULES"),
     (Table::Checkpoints, "CHECKPOINT_NAMES"),
+    (Table::Machines, "CHECKPOINT_NAMES"),
     (Table::Deletions, "TOMBSTONES"),
 ];
 
@@ -58,7 +60,7 @@ const NOT_SHARED: [&str; 8] = [
 /// The same for the fields of the state.
 const STATE_FIELDS: [&str; 4] = [
     // They have the tables of `SHARED`.
-    "sessions consumers queues locks schedules checkpoints history deletion_shares",
+    "sessions consumers queues locks schedules checkpoints machines history deletion_shares",
     // Only administrators and members add rows.
     "released_timers configurations leaders demotions copies provenance hold_limits",
     // The log evicts or thins out the rows.
@@ -136,7 +138,9 @@ impl Table {
             }
             Table::Locks => (limits::LOCK_RECORDS, Reason::TooMany.of(Resource::Lock)),
             Table::Schedules => (limits::SCHEDULES, Reason::TooMany.of(Resource::Schedule)),
-            Table::Checkpoints => (limits::CHECKPOINT_NAMES, Reason::TooMany.of(Resource::Checkpoint)),
+            Table::Checkpoints | Table::Machines => {
+                (limits::CHECKPOINT_NAMES, Reason::TooMany.of(Resource::Checkpoint))
+            }
             Table::Deletions => (limits::TOMBSTONES as usize / limits::BATCH_ENTRIES, Reason::Invalid.into()),
         }
     }
@@ -171,6 +175,19 @@ impl Table {
             Table::Checkpoints => {
                 return save(&client_of(secured, &tenant.name).checkpoints().named(&name), 0, "").await;
             }
+            Table::Machines => {
+                // The member registers the machine before its first instruction. Nothing is saved, so only that table grows.
+                let request = FollowMachineRequest {
+                    name,
+                    replica: 1,
+                    release: "one".into(),
+                    applied: Some(0),
+                    ..Default::default()
+                };
+                let mut client = machines_client::MachinesClient::new(tenant.channel.clone());
+                let mut stream = client.follow_machine(tenant.request(request)).await.unwrap().into_inner();
+                stream.message().await.map(drop).map_err(to_failure)
+            }
             Table::Deletions => {
                 // An idle consumer keeps the purge from freeing rows.
                 tenant.register("idle").await.unwrap();
@@ -188,7 +205,7 @@ impl Table {
 #[ignore = "suite: process"]
 async fn tenant_that_fills_a_table_is_the_only_one_rejected() {
     const PERCENT: usize = 2;
-    let allow = [&SEPARATE[..], &["delete"]].concat();
+    let allow = [&SEPARATE[..], &["delete", "raw"]].concat();
     let mut grants = vec![grant("good", &allow)];
     for number in 0..SHARED.len() {
         let mut hostile = grant(&format!("hostile-{number}"), &allow);
