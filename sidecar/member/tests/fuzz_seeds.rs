@@ -11,6 +11,7 @@ use synod_log::deletion::{FollowUp, Inventory, KnownCopy, Lane, RestoreRecord};
 use synod_log::history::{
     AcceptedLoss, Content, HistoryFile, HistoryOperation, Outcome, Progress, Range, Report, Work,
 };
+use synod_log::machines::{self, MachineAction, MachineOperation};
 use synod_log::membership::{Change, ConfigurationEntry};
 use synod_log::query::{Query, TermKey};
 use synod_log::queues::{
@@ -81,6 +82,7 @@ pub(crate) fn all_seeds() -> Vec<Seed> {
         seeds.push(("accepted", format!("seed-{at:02}"), bytes.collect()));
     }
     seeds.extend(dead_letter_ttl_seeds());
+    seeds.extend(machine_seeds());
     seeds.extend(requests());
     seeds.extend(rare_messages(&state.encode()));
     seeds.extend(Recorder::default().run());
@@ -249,6 +251,76 @@ fn dead_letter_ttl_seeds() -> [Seed; 2] {
     assert_eq!((queue.expired_dead_letters(), queue.dead_letters.len()), (1, 1));
     [("value", first), ("snapshot", state.encode())]
         .map(|(target, bytes)| (target, "seed-dead-letter-ttl".to_owned(), bytes.to_vec()))
+}
+
+/// What level 13 has added: every operation on a machine, and a state with a running and a stopped replica.
+fn machine_seeds() -> [Seed; 2] {
+    use machines::{Cause, Event, EventKind, Fingerprint, Group, Listed, Observation, ReplicaName, Ticket};
+    let query = |name: &str| Query {
+        items: vec![synod_log::query::QueryItem { types: vec![name.into()], tags: Vec::new() }],
+    };
+    let replica = |id| ReplicaName { id, pod: format!("log-{id}"), release: "one".into() };
+    let hash = synod_log::Digest([7; 32]);
+    let (checkpoint, fingerprint) = (
+        Checkpoint { index: Index(0), length: 2, digest: hash },
+        Some(Fingerprint { is_digest: true, hash }),
+    );
+    let report = |kinds: Vec<(u64, EventKind)>| MachineAction::Report {
+        member: MemberId(1),
+        groups: vec![Group {
+            query: query("take"),
+            replicas: vec![Listed { name: replica(1), saves: true, lagging_at: Some(Index(0)) }],
+        }],
+        events: kinds.into_iter().map(|(id, kind)| Event { replica: replica(id), kind }).collect(),
+    };
+    let observation = Observation {
+        replica: replica(1),
+        after: Index(0),
+        through: Index(0),
+        skipped: Vec::new(),
+        fingerprint,
+        took: Duration::from_millis(1),
+    };
+    let change = machines::Change {
+        query: Some(query("take")),
+        tombstones: Some(vec!["order".into()]),
+        accept_release: Some("one".into()),
+        clear_stops: true,
+    };
+    let register =
+        MachineAction::Register { query: query("take"), tombstones: vec!["user".into()], has_state: false };
+    let actions = [
+        register.clone(),
+        MachineAction::Unregister,
+        register,
+        MachineAction::Survey { through: Index(0), survey: machines::Survey::default() },
+        report(vec![(1, EventKind::Tested)]),
+        MachineAction::Save {
+            checkpoint,
+            ticket: Ticket { author: replica(1), is_first: true },
+            fingerprint: Some(hash),
+        },
+        MachineAction::Update(change),
+        MachineAction::OpenRound { id: 1, has_fingerprints: true },
+        report(vec![
+            (1, EventKind::Restored { checkpoint, fingerprint, is_scratch: false }),
+            (1, EventKind::Observed(1, observation)),
+            (2, EventKind::Stopped(Cause::UnknownCommand("give".into()), Index(0))),
+        ]),
+        MachineAction::CloseRound(1),
+        MachineAction::Widen { query: query("give"), tombstones: Vec::new(), checked_through: Index(0) },
+    ];
+    let commands =
+        actions.map(|action| command(MachineOperation { name: "name".into(), action }.into())).into();
+    let batch = Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, time: None, commands }.encode();
+    let mut genesis = genesis();
+    genesis.settings.format_level = Settings::MACHINES_LEVEL;
+    let mut state = SystemState::new(&genesis);
+    state.apply(Slot(1), &batch).expect("a valid batch");
+    let roster = state.machines().get("name").expect("it is registered").roster();
+    assert_eq!((roster.running().count(), roster.stops().len()), (1, 1));
+    [("value", batch), ("snapshot", state.encode())]
+        .map(|(target, bytes)| (target, "seed-machines".to_owned(), bytes.to_vec()))
 }
 
 fn values() -> Vec<Value> {

@@ -10,6 +10,7 @@ use synod_log::SystemState;
 use synod_log::backup::ProvenanceOperation;
 use synod_log::deletion::FollowUp;
 use synod_log::locks::LockAction;
+use synod_log::machines::MachineAction;
 use synod_log::membership::Change;
 use synod_log::queues::{QueueAction, Settlement};
 use synod_log::schedules::ScheduleAction;
@@ -51,7 +52,7 @@ fn note_value(kinds: &mut Kinds, value: &Value) {
 fn note_operation(kinds: &mut Kinds, operation: &Operation) {
     note!(kinds, operation, Operation: Append | FencedAppend | Markers | Session | Consumer | ChangeSettings
         | Checkpoint | Archive | Demotion | Queue | Lock | Schedule | ForceTrim | Granted | Grants | Clock
-        | History | Provenance | TestOnly);
+        | History | Provenance | Machine | TestOnly);
     match operation {
         Operation::Granted(_, inner) => note_operation(kinds, inner),
         Operation::Markers { step, .. } => note_follow_up(kinds, step),
@@ -73,6 +74,10 @@ fn note_operation(kinds: &mut Kinds, operation: &Operation) {
         Operation::Grants(inner) => note!(kinds, inner, GrantOperation: SetHoldLimits | Release),
         Operation::Clock(inner) => note!(kinds, inner, ClockOperation: Advance | Rewind | Sleep),
         Operation::Provenance(inner) => note!(kinds, inner, ProvenanceOperation: PutRecord | Continue),
+        Operation::Machine(inner) => {
+            note!(kinds, &inner.action, MachineAction: Register | Survey | Widen | Report | OpenRound | CloseRound
+                | Save | Update | Unregister);
+        }
         Operation::Append(_)
         | Operation::FencedAppend { .. }
         | Operation::ChangeSettings { .. }
