@@ -654,6 +654,12 @@ spec:
                         type: string
                       maxItems: 64
                       type: array
+                    deadLetterTtl:
+                      description: 'A dead letter is removed at this age, 1s to 365d; by default it is kept. It needs format level 12, and `onDeadLetter: Continue`. Edit: reversible.'
+                      maxLength: 16
+                      nullable: true
+                      pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
+                      type: string
                     deadLetterType:
                       description: 'When a job becomes a dead letter, an entry of this type is appended to its streams. Edit: reversible.'
                       maxLength: 255

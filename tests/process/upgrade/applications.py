@@ -1,10 +1,9 @@
 """Applications that run through an upgrade, with the SDK of the last release: applications.py [--allow-errors] [SOCKET...]
 
-Each socket gets a writer, a worker, a holder of a lock and a projection. Without a socket, three clients use $SYNOD_SOCKET.
-The program prints `round N` whenever all of them have advanced again. An entry of the type `stop` ends it. It then compares
-the log with what the applications have seen, prints its counts as JSON, and fails if a promise is broken.
-
-It also leaves one dead letter in the queue `upgrade/failed`, which it declares again at the end, as a restarted worker does.
+Each socket gets a writer, a worker, a holder of a lock, a projection and a replica of a counter. Without a socket,
+three clients use $SYNOD_SOCKET. The program prints `round N` whenever all of them have advanced again. An entry of the type
+`stop` ends it. It then compares the log with what the applications have seen, prints its counts as JSON, and fails
+if a promise is broken.
 """
 
 import argparse
@@ -19,6 +18,7 @@ from collections import Counter, defaultdict
 from dataclasses import dataclass
 
 import synod
+from synod.machine import Machine, Replica
 
 #: Seconds of a job's lease and of the lock's TTL. They outlast the restart of a member.
 LEASE = 30
@@ -56,6 +56,21 @@ class ReadModel:
             return True
 
 
+class Count(Machine):
+    """The number of entries of the type `count`."""
+
+    number = 0
+
+    def apply(self, entry):
+        self.number += 1
+
+    def snapshot(self):
+        return b"%d" % self.number
+
+    def restore(self, state):
+        self.number = int(state)
+
+
 class Applications:
     def __init__(self, clients):
         self.clients = clients
@@ -70,6 +85,8 @@ class Applications:
         self.tokens = []
         self.model = ReadModel()
         self.errors = []
+        options = {"query": synod.Query(types=["count"]), "checkpoint_name": "upgrade/counter", "checkpoint_every": 20}
+        self.counters = {client: Replica(client, Count(), **options) for client in clients}
 
     def append(self, client, payload, **options):
         began = time.monotonic()
@@ -111,6 +128,9 @@ class Applications:
                 self.append(client, f"{held.token} {step}", type="guarded", lock=held)
             self.tokens.append(held.token)
 
+    def count(self, client):
+        self.counters[client].propose(f"count {next(self.numbers)}", type="count")
+
     def project(self, client):
         client.project(ORDERS, self.model, consumer="upgrade/view", stop=self.stop_consumers)
 
@@ -130,18 +150,16 @@ class Applications:
     def run(self):
         """Runs until the log has an entry of the type `stop`, and all orders are shipped and projected."""
         first = self.clients[0]
-        orders, failed = first.queue("upgrade/orders"), first.queue("upgrade/failed")
+        orders = first.queue("upgrade/orders")
         orders.create(ORDERS, lease=LEASE, max_attempts=1_000)
-        failed.create(synod.Query(types=["failed"]))
-        self.append(first, "failed", type="failed")
-        failed.dead_letter(failed.claim(wait=TIMEOUT), error="it cannot succeed")
         self.write(first)
         self.abandon_job(first)
 
         producers = [self.repeat(self.abandon_job, first, self.stop_producers, pause=2)]
         consumers = []
         for client in self.clients:
-            producers += [self.repeat(action, client, self.stop_producers) for action in (self.write, self.hold_lock)]
+            actions = self.write, self.hold_lock, self.count
+            producers += [self.repeat(action, client, self.stop_producers) for action in actions]
             consumers += [self.repeat(action, client, self.stop_consumers) for action in (self.work, self.project)]
         threading.Thread(target=self.print_rounds, daemon=True).start()
         with first.subscribe(1, query=synod.Query(types=["stop"])) as stops:
@@ -156,7 +174,7 @@ class Applications:
         self.stop_consumers.set()
         for thread in consumers:
             thread.join()
-        failed.create(synod.Query(types=["failed"]), max_attempts=2)
+        self.counted = [counter.query(lambda count: count.number) for counter in self.counters.values()]
 
     def print_rounds(self):
         def counts():
@@ -183,6 +201,7 @@ class Applications:
             "jobs_repeated_early": sum(second.started < first.lease_end for first, second in repeats),
             "appends_of_former_holders": sum(second < first for first, second in itertools.pairwise(guarded)),
             "wrong_projections": int(self.model.indexes != orders),
+            "wrong_counters": sum(number != sum(entry.type == "count" for entry in log) for number in self.counted),
         }
 
     def counts(self):
@@ -194,6 +213,7 @@ class Applications:
             "jobs_repeated": sum(len(runs) - 1 for runs in self.deliveries.values()),
             "locks": len(self.tokens),
             "projected": len(self.model.indexes),
+            "counted": self.counted[0],
             "errors": len(self.errors),
             # The pause is between orders of any writers. The append may have waited for its own member's restart.
             "longest_pause_ms": round(1000 * max(second - first for first, second in itertools.pairwise(times))),

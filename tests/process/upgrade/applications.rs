@@ -9,16 +9,36 @@ use serde_json::Value;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output};
-use std::time::Duration;
-use synod_client::{
-    AppendOptions, Consistency, NewEntry, Query, Queue, QueueOptions, Reason, RequestError, Resource,
-};
+use synod_client::machine::{ApplyError, Machine, MachineError, Replica, ReplicaOptions};
+use synod_client::{AppendOptions, Consistency, Entry, NewEntry, Query};
 use synod_member::storage::{Offline, SlotRecords};
 use synod_paxos::DurableState;
 
-/// The queue in which the applications leave a dead letter.
-const FAILED: &str = "upgrade/failed";
-const TTL: Duration = Duration::from_secs(1);
+/// The state machine of the applications, in the SDK of this build.
+#[derive(Default)]
+struct Counter(u64);
+
+impl Machine for Counter {
+    type Output = u64;
+
+    fn apply(&mut self, _: &Entry) -> Result<u64, ApplyError> {
+        self.0 += 1;
+        Ok(self.0)
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        self.0.to_string().into()
+    }
+
+    fn restore(&mut self, state: &[u8]) -> Result<(), MachineError> {
+        self.0 = serde_json::from_slice(state)?;
+        Ok(())
+    }
+
+    fn digest(&self) -> Option<Vec<u8>> {
+        Some(self.snapshot())
+    }
+}
 
 /// The process of the applications, and the file with its output.
 struct Applications {
@@ -138,23 +158,39 @@ impl Upgrade {
         }
     }
 
-    fn queue(&self, name: &str) -> Queue {
-        self.cluster.members[0].client().queue(name)
+    /// Starts a replica of this build beside a member, and beside the applications' replica of the last release.
+    async fn start_counter(&self, n: usize) -> Replica<Counter> {
+        let options = ReplicaOptions {
+            query: Some(Query::types(["count"])),
+            checkpoint_name: "upgrade/counter".to_owned(),
+            checkpoint_every: Some(20),
+            ..ReplicaOptions::default()
+        };
+        Replica::start_with(self.cluster.members[n].client(), Counter::default(), options).await.unwrap()
     }
 
-    async fn set_ttl(&self) -> Result<(), RequestError> {
-        self.queue(FAILED)
-            .update(None, QueueOptions { dead_letter_ttl: Some(TTL), ..QueueOptions::default() })
-            .await
+    fn machines(&self) -> Value {
+        let mut list = binary();
+        list.args(["machine", "list", "-o", "json"]).env("SYNOD_SOCKET", &self.cluster.members[0].socket);
+        serde_json::from_str(&run(&mut list)).unwrap()
     }
 
-    async fn assert_ttl_is_rejected(&self) {
-        let options = QueueOptions { dead_letter_ttl: Some(TTL), ..QueueOptions::default() };
-        let creation = self.queue("new").create_with(Query::types(["new"]), options).await.unwrap_err();
-        for error in [creation, self.set_ttl().await.unwrap_err()] {
-            assert_eq!((error.reason, error.resource), (Reason::Conflict, Resource::FormatLevel), "{error}");
-        }
+    async fn assert_machines_are_unchecked(&self) {
+        let listed = self.machines();
+        assert!(listed["unchecked"].as_str().unwrap().contains("--format-level"), "{listed}");
+        assert!(listed["machines"].as_array().is_none_or(Vec::is_empty), "{listed}");
         assert_eq!(level(&self.cluster, 0).await, Some(OLD_LEVEL));
+    }
+
+    async fn wait_until_counters_agree(&self) {
+        until("both replicas of this build agree", || async {
+            let listed = self.machines();
+            let replicas = listed["machines"][0]["replicas"].as_array().into_iter().flatten();
+            let agreed = replicas
+                .filter(|replica| replica["state"].as_str().unwrap().to_lowercase().ends_with("agreed"));
+            if agreed.count() == 2 { Ok(()) } else { Err(listed.to_string()) }
+        })
+        .await;
     }
 
     /// Runs `synod admin` of the version that reads up to `level`, beside the archive.
@@ -218,33 +254,33 @@ async fn upgrade_roll_back_and_upgrade(has_kills: bool) {
     let mut upgrade = Upgrade::start(has_kills).await;
     upgrade.assert_restores(NEW_LEVEL, "new-from-old").await;
     upgrade.roll(NEW_LEVEL).await;
-    upgrade.assert_ttl_is_rejected().await;
+    // A replica of this build must store nothing that the last release cannot read.
+    let counter = upgrade.start_counter(0).await;
+    upgrade.applications.advance().await;
+    upgrade.assert_machines_are_unchecked().await;
+    counter.close();
     upgrade.assert_restores(OLD_LEVEL, "old-from-new").await;
     upgrade.roll(OLD_LEVEL).await;
     upgrade.roll(NEW_LEVEL).await;
-    upgrade.assert_ttl_is_rejected().await;
+    let counters = [upgrade.start_counter(0).await, upgrade.start_counter(1).await];
+    upgrade.assert_machines_are_unchecked().await;
 
     until("every member has said that it reads the next level", || raise_level(&upgrade.cluster, NEW_LEVEL))
         .await;
     upgrade.disturb().await;
-    upgrade.set_ttl().await.unwrap();
+    upgrade.wait_until_counters_agree().await;
     upgrade.disturb().await;
-    let failed = upgrade.queue(FAILED);
-    until("the dead letter of the old version expires", || async {
-        let status = failed.get(Consistency::Linearizable).await.unwrap();
-        let counts = (status.dead_letters, status.expired_dead_letters);
-        if counts == (0, 1) { Ok(()) } else { Err(counts) }
-    })
-    .await;
     // The member must have applied the new level before it is stopped.
-    upgrade.cluster.members[1].client().queue(FAILED).get(Consistency::Linearizable).await.unwrap();
+    upgrade.cluster.members[1].client().tail(Consistency::Linearizable).await.unwrap();
     upgrade.assert_rollback_is_rejected().await;
 
     let counts = upgrade.applications.finish(&upgrade.cluster.members[0]).await;
     println!("{} {}: {counts}", upgrade.restarts, if has_kills { "kills" } else { "restarts" });
     assert_ne!(counts["sdk"], env!("CARGO_PKG_VERSION"), "the applications have the SDK of the last release");
-    let status = failed.get(Consistency::Linearizable).await.unwrap();
-    assert_eq!((status.max_attempts, status.dead_letter_ttl), (2, Some(TTL)), "the old SDK keeps the option");
+    let late = upgrade.start_counter(2).await;
+    for counter in counters.iter().chain([&late]) {
+        assert_eq!(counts["counted"], counter.query(|counter| counter.0).await.unwrap());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

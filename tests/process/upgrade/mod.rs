@@ -18,7 +18,7 @@ use std::sync::LazyLock;
 use synod_proto::v1::MemberState;
 
 /// The newest format level of the baseline.
-const OLD_LEVEL: u32 = 11;
+const OLD_LEVEL: u32 = 12;
 /// While this build has added no level, this is the one that exists only in tests (docs: design/compatibility.md, "The test level").
 const NEW_LEVEL: u32 = OLD_LEVEL + 1;
 

@@ -18,8 +18,6 @@ use super::upgrades::{raise_format_level, wait_rolled};
 
 /// The pod and the container of `tests/process/upgrade/applications.py`.
 const APPLICATIONS: &str = "applications";
-/// The queue in which they leave a dead letter.
-const FAILED: &str = "upgrade/failed";
 
 /// The path of a program of the last release, or of its `source`.
 fn baseline(part: &str) -> String {
@@ -81,7 +79,7 @@ impl Installation {
         let values = Test::image_values(&installation.old_operator, &installation.old_sidecar);
         installation.helm(&["install", "synod", &chart, "--values", "-"], &values);
         installation.test.apply(&secrets());
-        installation.apply_log(json!({}));
+        installation.apply_log();
         installation.test.wait_log("log", 3);
         installation.test.kubectl(&["wait", "--for=condition=AccessReady", "paxos/log", "--timeout=5m"]);
         start_applications(&installation.test, &installation.old_sidecar);
@@ -92,16 +90,12 @@ impl Installation {
         self.test.try_helm(&[command, &["--wait", "--timeout", "180s"]].concat(), values).or_panic();
     }
 
-    /// Applies the PaxosCluster, with these options in the declaration of the queue with the dead letter.
-    fn apply_log(&self, options: Value) {
-        let mut queue = options;
-        queue["name"] = json!(FAILED);
-        queue["types"] = json!(["failed"]);
-        let allow = ["read", "append", "consume", "lock"];
+    fn apply_log(&self) {
+        let allow = ["read", "append", "consume", "lock", "raw", "checkpoint"];
         let grant = json!({ "name": "upgrade", "serviceAccounts": [{ "name": "default" }], "allow": allow });
         let journal = json!({ "name": "journal", "image": self.journal, "args": ["run"] });
         let spec = json!({
-            "storage": { "size": "256Mi" }, "template": { "spec": { "containers": [journal] } }, "queues": [queue],
+            "storage": { "size": "256Mi" }, "template": { "spec": { "containers": [journal] } },
             "access": { "grants": [grant] }, "backup": self.s3.backup(), "restoreFrom": { "ifEmpty": "Create" },
         });
         let log = json!({ "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosCluster", "metadata": { "name": "log" }, "spec": spec });
@@ -153,40 +147,6 @@ impl Installation {
         self.test.plugin(&["admin", "backup", "log", "--now"]);
     }
 
-    /// The queue with the dead letter, as the leader reports it.
-    fn failed_queue(&self) -> Value {
-        let get = ["synod", "queue", "get", FAILED, "-o", "json"];
-        let output = self.test.exec(&self.test.leader("log"), "synod", &get);
-        serde_json::from_str::<Value>(&output).or_panic()["queue"].take()
-    }
-
-    fn wait_queue_option(&self, option: &str, value: u64) {
-        self.test.wait(option, 120, || (self.failed_queue()["config"][option] == value).then_some(()));
-    }
-
-    fn assert_option_is_rejected(&self) {
-        self.apply_log(json!({ "deadLetterTtl": "1s" }));
-        self.test.wait_condition("JobsReady", "Rejected", "needs format level 12, and the log is at 11");
-    }
-
-    /// Upgrades only the operator. The members skip the option that they do not know, which must not pass for applied.
-    fn assert_old_members_do_not_hide_the_option(&self) {
-        self.upgrade_with_sidecar(&self.old_sidecar);
-        self.assert_option_is_rejected();
-        self.apply_log(json!({}));
-        self.test.wait_condition("JobsReady", "AsDesired", "as declared");
-    }
-
-    /// Sets `deadLetterTtl`, which takes effect only once the format level is raised.
-    fn expire_dead_letter(&self) {
-        self.assert_option_is_rejected();
-        assert_eq!(self.failed_queue()["dead_letters"], 1);
-        raise_format_level(&self.test);
-        self.test.wait("the expiry of the dead letter", 240, || {
-            (self.failed_queue()["expired_dead_letters"] == 1).then_some(())
-        });
-    }
-
     /// Rolls the chart back although the level is raised. The roll must stop at its first pod, whose member rejects its volume.
     fn assert_rollback_is_rejected(&self) {
         let (members, pods) = (self.test.members("log"), self.test.pod_uids(&PODS));
@@ -197,22 +157,8 @@ impl Installation {
         });
         self.advance();
         assert_eq!(self.test.count_unreplaced(&pods), 2);
-        self.assert_old_operator_keeps_the_option();
         self.upgrade();
         assert_eq!(self.test.members("log"), members, "no volume was replaced");
-        self.apply_log(json!({ "deadLetterTtl": "1s" }));
-        self.wait_queue_option("dead_letter_ttl_ms", 1_000);
-    }
-
-    /// Makes the old operator write the queue's declaration, which lacks the option.
-    fn assert_old_operator_keeps_the_option(&self) {
-        // The old CRD prunes the field. If the new operator has still seen that spec, it has turned the option off, so set it again.
-        assert_eq!(self.test.get("paxos", "log")["spec"]["queues"][0].get("deadLetterTtl"), None);
-        let update = ["synod", "queue", "update", FAILED, "--dead-letter-ttl", "2s"];
-        self.test.exec(&self.test.leader("log"), "synod", &update);
-        self.apply_log(json!({ "maxAttempts": 7 }));
-        self.wait_queue_option("max_attempts", 7);
-        assert_eq!(self.failed_queue()["config"]["dead_letter_ttl_ms"], 2_000);
     }
 
     /// Stops the applications, which then check the log, and prints their counts.
@@ -246,10 +192,13 @@ fn exclusive_last_release_is_upgraded_and_rolled_back_under_load() {
     installation.roll_back();
     wait_rolled(test, &installation.old_sidecar);
     advance();
-    installation.assert_old_members_do_not_hide_the_option();
+    // The operator is upgraded first, and must cope with members that know no machines.
+    installation.upgrade_with_sidecar(&installation.old_sidecar);
+    test.wait_log("log", 3);
     installation.upgrade();
     advance();
-    installation.expire_dead_letter();
+    raise_format_level(test);
+    advance();
     // The next step stops a member's pod for long, and with it the writer that may run there.
     load.finish(test, &PODS);
 
