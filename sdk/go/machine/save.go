@@ -25,7 +25,7 @@ func (r *Replica[R]) Checkpoint(ctx context.Context) (synod.Checkpoint, error) {
 		if err != nil {
 			return synod.Checkpoint{}, err
 		}
-		return r.upload(ctx, taken, nil)
+		return r.upload(ctx, taken, *r.status.ticket.Load())
 	})
 	if err != nil {
 		err = r.stopIfFault(0, err)

@@ -63,6 +63,8 @@ type statusTracker struct {
 	listener       func(Status)
 	needsAdmission atomic.Bool
 	checkpoint     atomic.Uint64
+	// ticket permits a save that the application asks for. It is set before the start returns.
+	ticket atomic.Pointer[[]byte]
 
 	mu     sync.Mutex
 	status Status
@@ -93,6 +95,7 @@ func (s *statusTracker) received(status *synodpb.ReplicaStatus) {
 	}
 	s.needsAdmission.Store(status.GetNeedsAdmission())
 	s.checkpoint.Store(status.GetCheckpoint())
+	s.ticket.Store(&status.Ticket)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.stopOutageTimer()

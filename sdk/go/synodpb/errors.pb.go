@@ -97,7 +97,8 @@ const (
 	// After a switchover, positions stay valid there.
 	Reason_REASON_LOG_MOVED Reason = 110
 	// The request was not executed, because something that it needs is unavailable: the proxy's `CONNECTION` to a member, the
-	// keys that verify the `TOKEN`, the `DISK`, a copy of the `CHECKPOINT`, or a successor for the `LEADERSHIP`. Retry.
+	// keys that verify the `TOKEN`, the `DISK`, a copy of the `CHECKPOINT`, a successor for the `LEADERSHIP`, or code for
+	// the command in every replica of the `MACHINE`. Retry.
 	Reason_REASON_UNAVAILABLE Reason = 111
 	// The request or stream was ended early: send it again, or resume it. The `MEMBER` is stopping; the `TOKEN` expires, so
 	// send a current one; the client read nothing of a `SUBSCRIPTION` or download for a minute; an uploaded `CHECKPOINT` had
@@ -110,12 +111,13 @@ const (
 	// attempt appended nothing, but an earlier one may have: read the log before you append it again. Appends that were never
 	// sent may use a new session.
 	Reason_REASON_FORGOTTEN Reason = 114
-	// There is no such `QUEUE`, `CONSUMER`, `SCHEDULE`, `CHECKPOINT` or `MEMBER`: check the name, or create it. It may have
-	// been deleted, or have expired.
+	// There is no such `QUEUE`, `CONSUMER`, `SCHEDULE`, `CHECKPOINT`, `MACHINE` or `MEMBER`: check the name, or create it. It
+	// may have been deleted, or have expired.
 	Reason_REASON_NOT_FOUND Reason = 115
 	// The request contradicts the current state of the resource: look at that, and decide again. The `KEY` or sequence number
 	// was used for other entries, which are in the log; the `QUEUE` exists with another order, or needs a start; there is a newer
-	// `CHECKPOINT`, so this one is not needed; or an administrator's change does not fit, as the message explains.
+	// `CHECKPOINT`, so this one is not needed; a replica does not fit its `MACHINE`; or an administrator's change does not fit,
+	// as the message explains.
 	Reason_REASON_CONFLICT Reason = 116
 	// The log, or the grant's share of it, has no room for another `QUEUE`, `CONSUMER`, `LOCK`, `SCHEDULE`, `CHECKPOINT` name
 	// or `MEMBER`: delete or release one.

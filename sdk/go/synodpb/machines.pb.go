@@ -851,7 +851,9 @@ type ReplicaStatus struct {
 	// Whether a proposal must call AdmitCommand first.
 	NeedsAdmission bool `protobuf:"varint,4,opt,name=needs_admission,json=needsAdmission,proto3" json:"needs_admission,omitempty"`
 	// A message for the application's log; each is sent once.
-	Warning       string `protobuf:"bytes,5,opt,name=warning,proto3" json:"warning,omitempty"`
+	Warning string `protobuf:"bytes,5,opt,name=warning,proto3" json:"warning,omitempty"`
+	// For `SaveBegin.ticket`, if the application asks for a checkpoint by itself.
+	Ticket        []byte `protobuf:"bytes,6,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -919,6 +921,13 @@ func (x *ReplicaStatus) GetWarning() string {
 		return x.Warning
 	}
 	return ""
+}
+
+func (x *ReplicaStatus) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
+	}
+	return nil
 }
 
 // What a replica has done.
@@ -1836,7 +1845,7 @@ const file_synod_v1_machines_proto_rawDesc = "" +
 	"\fTestSnapshot\x124\n" +
 	"\n" +
 	"checkpoint\x18\x01 \x01(\v2\x14.synod.v1.CheckpointR\n" +
-	"checkpoint\"\xa8\x01\n" +
+	"checkpoint\"\xc0\x01\n" +
 	"\rReplicaStatus\x12\x1b\n" +
 	"\tcaught_up\x18\x01 \x01(\bR\bcaughtUp\x12\x17\n" +
 	"\acut_off\x18\x02 \x01(\bR\x06cutOff\x12\x1e\n" +
@@ -1844,7 +1853,8 @@ const file_synod_v1_machines_proto_rawDesc = "" +
 	"checkpoint\x18\x03 \x01(\x04R\n" +
 	"checkpoint\x12'\n" +
 	"\x0fneeds_admission\x18\x04 \x01(\bR\x0eneedsAdmission\x12\x18\n" +
-	"\awarning\x18\x05 \x01(\tR\awarning\"\xfa\x02\n" +
+	"\awarning\x18\x05 \x01(\tR\awarning\x12\x16\n" +
+	"\x06ticket\x18\x06 \x01(\fR\x06ticket\"\xfa\x02\n" +
 	"\x14ReportReplicaRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x0e\n" +

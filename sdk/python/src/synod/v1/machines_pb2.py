@@ -28,7 +28,7 @@ from synod.v1 import checkpoints_pb2 as synod_dot_v1_dot_checkpoints__pb2
 from synod.v1 import log_pb2 as synod_dot_v1_dot_log__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17synod/v1/machines.proto\x12\x08synod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1asynod/v1/checkpoints.proto\x1a\x12synod/v1/log.proto\"\xe0\x02\n\x14\x46ollowMachineRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07replica\x18\x02 \x01(\x04\x12\x0f\n\x07release\x18\x03 \x01(\t\x12\x0c\n\x04host\x18\x04 \x01(\t\x12\x1e\n\x05query\x18\x05 \x01(\x0b\x32\x0f.synod.v1.Query\x12\x12\n\ntombstones\x18\x06 \x03(\t\x12\x14\n\x07\x61pplied\x18\x07 \x01(\x04H\x00\x88\x01\x01\x12(\n\x06stored\x18\x08 \x01(\x0b\x32\x18.synod.v1.StoredPosition\x12\x0f\n\x07started\x18\t \x01(\x08\x12\x18\n\x10\x63heckpoint_every\x18\n \x01(\x04\x12\x36\n\x13\x63heckpoint_interval\x18\x0b \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x12\n\nhas_digest\x18\x0c \x01(\x08\x12\x13\n\x0bhas_scratch\x18\r \x01(\x08\x42\n\n\x08_applied\"J\n\x0eStoredPosition\x12\x0e\n\x06log_id\x18\x01 \x01(\t\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xb0\x02\n\x15\x46ollowMachineResponse\x12\n\n\x02id\x18\x01 \x01(\x04\x12.\n\x07restore\x18\x02 \x01(\x0b\x32\x1b.synod.v1.RestoreCheckpointH\x00\x12)\n\x07\x65ntries\x18\x03 \x01(\x0b\x32\x16.synod.v1.ApplyEntriesH\x00\x12)\n\x07\x63ompare\x18\x04 \x01(\x0b\x32\x16.synod.v1.CompareStateH\x00\x12#\n\x04save\x18\x05 \x01(\x0b\x32\x13.synod.v1.SaveStateH\x00\x12&\n\x04test\x18\x06 \x01(\x0b\x32\x16.synod.v1.TestSnapshotH\x00\x12)\n\x06status\x18\x07 \x01(\x0b\x32\x17.synod.v1.ReplicaStatusH\x00\x42\r\n\x0binstruction\"i\n\x11RestoreCheckpoint\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12*\n\x0b\x66ingerprint\x18\x02 \x01(\x0e\x32\x15.synod.v1.Fingerprint\"R\n\x0c\x41pplyEntries\x12 \n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x0f.synod.v1.Entry\x12\x0f\n\x07invalid\x18\x02 \x03(\x04\x12\x0f\n\x07through\x18\x03 \x01(\x04\":\n\x0c\x43ompareState\x12*\n\x0b\x66ingerprint\x18\x01 \x01(\x0e\x32\x15.synod.v1.Fingerprint\"\x1b\n\tSaveState\x12\x0e\n\x06ticket\x18\x01 \x01(\x0c\"8\n\x0cTestSnapshot\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\"q\n\rReplicaStatus\x12\x11\n\tcaught_up\x18\x01 \x01(\x08\x12\x0f\n\x07\x63ut_off\x18\x02 \x01(\x08\x12\x12\n\ncheckpoint\x18\x03 \x01(\x04\x12\x17\n\x0fneeds_admission\x18\x04 \x01(\x08\x12\x0f\n\x07warning\x18\x05 \x01(\t\"\x8c\x02\n\x14ReportReplicaRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07replica\x18\x02 \x01(\x04\x12\n\n\x02id\x18\x03 \x01(\x04\x12\x13\n\x0b\x66ingerprint\x18\x04 \x01(\x0c\x12\'\n\x04took\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x1c\n\x14restored_fingerprint\x18\x06 \x01(\x0c\x12\x1e\n\x16\x63heckpoint_fingerprint\x18\x07 \x01(\x0c\x12\x0f\n\x07skipped\x18\x08 \x01(\x04\x12)\n\x07\x66\x61ilure\x18\t \x01(\x0e\x32\x18.synod.v1.ReplicaFailure\x12\x11\n\tfailed_at\x18\n \x01(\x04\"*\n\x15ReportReplicaResponse\x12\x11\n\tcontinues\x18\x01 \x01(\x08\"3\n\x12SyncReplicaRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07replica\x18\x02 \x01(\x04\"$\n\x13SyncReplicaResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"?\n\x13\x41\x64mitCommandRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04type\x18\x02 \x01(\t\x12\x0c\n\x04tags\x18\x03 \x03(\t\"\x16\n\x14\x41\x64mitCommandResponse\"A\n\x13ListMachinesRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\"R\n\x14ListMachinesResponse\x12\'\n\x08machines\x18\x01 \x03(\x0b\x32\x15.synod.v1.MachineInfo\x12\x11\n\tunchecked\x18\x02 \x01(\t\"\xa0\x02\n\x0bMachineInfo\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x1e\n\x05query\x18\x02 \x01(\x0b\x32\x0f.synod.v1.Query\x12\x12\n\ntombstones\x18\x03 \x03(\t\x12\x16\n\x0e\x61ll_tombstones\x18\x04 \x01(\x08\x12(\n\ncheckpoint\x18\x05 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12\x33\n\x0f\x63heckpoint_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x15\n\rvalid_through\x18\x07 \x01(\x04\x12\'\n\x08replicas\x18\x08 \x03(\x0b\x32\x15.synod.v1.ReplicaInfo\x12\x18\n\x10\x62locked_releases\x18\t \x03(\t\"o\n\x0bReplicaInfo\x12\x0b\n\x03pod\x18\x01 \x01(\t\x12\x0f\n\x07release\x18\x02 \x01(\t\x12%\n\x05state\x18\x03 \x01(\x0e\x32\x16.synod.v1.ReplicaState\x12\x0b\n\x03lag\x18\x04 \x01(\x04\x12\x0e\n\x06reason\x18\x05 \x01(\t\"\xb8\x01\n\x14UpdateMachineRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x1e\n\x05query\x18\x02 \x01(\x0b\x32\x0f.synod.v1.Query\x12\x31\n\ntombstones\x18\x03 \x01(\x0b\x32\x1d.synod.v1.TombstoneCategories\x12\x16\n\x0e\x61\x63\x63\x65pt_release\x18\x04 \x01(\t\x12\x13\n\x0b\x63lear_stops\x18\x05 \x01(\x08\x12\x12\n\nunregister\x18\x06 \x01(\x08\")\n\x13TombstoneCategories\x12\x12\n\ncategories\x18\x01 \x03(\t\"?\n\x15UpdateMachineResponse\x12&\n\x07machine\x18\x01 \x01(\x0b\x32\x15.synod.v1.MachineInfo*\\\n\x0b\x46ingerprint\x12\x1b\n\x17\x46INGERPRINT_UNSPECIFIED\x10\x00\x12\x16\n\x12\x46INGERPRINT_DIGEST\x10\x01\x12\x18\n\x14\x46INGERPRINT_SNAPSHOT\x10\x02*\xc1\x01\n\x0eReplicaFailure\x12\x1f\n\x1bREPLICA_FAILURE_UNSPECIFIED\x10\x00\x12\x19\n\x15REPLICA_FAILURE_APPLY\x10\x01\x12\x1c\n\x18REPLICA_FAILURE_SNAPSHOT\x10\x02\x12\x1b\n\x17REPLICA_FAILURE_RESTORE\x10\x03\x12\x1a\n\x16REPLICA_FAILURE_DIGEST\x10\x04\x12\x1c\n\x18REPLICA_FAILURE_TRANSFER\x10\x05*\x9b\x01\n\x0cReplicaState\x12\x1d\n\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x18\n\x14REPLICA_STATE_AGREED\x10\x01\x12\x1c\n\x18REPLICA_STATE_UNVERIFIED\x10\x02\x12\x19\n\x15REPLICA_STATE_DIFFERS\x10\x03\x12\x19\n\x15REPLICA_STATE_STOPPED\x10\x04\x32\xec\x03\n\x08Machines\x12R\n\rFollowMachine\x12\x1e.synod.v1.FollowMachineRequest\x1a\x1f.synod.v1.FollowMachineResponse0\x01\x12P\n\rReportReplica\x12\x1e.synod.v1.ReportReplicaRequest\x1a\x1f.synod.v1.ReportReplicaResponse\x12J\n\x0bSyncReplica\x12\x1c.synod.v1.SyncReplicaRequest\x1a\x1d.synod.v1.SyncReplicaResponse\x12M\n\x0c\x41\x64mitCommand\x12\x1d.synod.v1.AdmitCommandRequest\x1a\x1e.synod.v1.AdmitCommandResponse\x12M\n\x0cListMachines\x12\x1d.synod.v1.ListMachinesRequest\x1a\x1e.synod.v1.ListMachinesResponse\x12P\n\rUpdateMachine\x12\x1e.synod.v1.UpdateMachineRequest\x1a\x1f.synod.v1.UpdateMachineResponseB*\n\x0c\x64\x65v.synod.v1B\rMachinesProtoP\x01\xaa\x02\x08Synod.V1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17synod/v1/machines.proto\x12\x08synod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1asynod/v1/checkpoints.proto\x1a\x12synod/v1/log.proto\"\xe0\x02\n\x14\x46ollowMachineRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07replica\x18\x02 \x01(\x04\x12\x0f\n\x07release\x18\x03 \x01(\t\x12\x0c\n\x04host\x18\x04 \x01(\t\x12\x1e\n\x05query\x18\x05 \x01(\x0b\x32\x0f.synod.v1.Query\x12\x12\n\ntombstones\x18\x06 \x03(\t\x12\x14\n\x07\x61pplied\x18\x07 \x01(\x04H\x00\x88\x01\x01\x12(\n\x06stored\x18\x08 \x01(\x0b\x32\x18.synod.v1.StoredPosition\x12\x0f\n\x07started\x18\t \x01(\x08\x12\x18\n\x10\x63heckpoint_every\x18\n \x01(\x04\x12\x36\n\x13\x63heckpoint_interval\x18\x0b \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x12\n\nhas_digest\x18\x0c \x01(\x08\x12\x13\n\x0bhas_scratch\x18\r \x01(\x08\x42\n\n\x08_applied\"J\n\x0eStoredPosition\x12\x0e\n\x06log_id\x18\x01 \x01(\t\x12(\n\x04time\x18\x02 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\"\xb0\x02\n\x15\x46ollowMachineResponse\x12\n\n\x02id\x18\x01 \x01(\x04\x12.\n\x07restore\x18\x02 \x01(\x0b\x32\x1b.synod.v1.RestoreCheckpointH\x00\x12)\n\x07\x65ntries\x18\x03 \x01(\x0b\x32\x16.synod.v1.ApplyEntriesH\x00\x12)\n\x07\x63ompare\x18\x04 \x01(\x0b\x32\x16.synod.v1.CompareStateH\x00\x12#\n\x04save\x18\x05 \x01(\x0b\x32\x13.synod.v1.SaveStateH\x00\x12&\n\x04test\x18\x06 \x01(\x0b\x32\x16.synod.v1.TestSnapshotH\x00\x12)\n\x06status\x18\x07 \x01(\x0b\x32\x17.synod.v1.ReplicaStatusH\x00\x42\r\n\x0binstruction\"i\n\x11RestoreCheckpoint\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12*\n\x0b\x66ingerprint\x18\x02 \x01(\x0e\x32\x15.synod.v1.Fingerprint\"R\n\x0c\x41pplyEntries\x12 \n\x07\x65ntries\x18\x01 \x03(\x0b\x32\x0f.synod.v1.Entry\x12\x0f\n\x07invalid\x18\x02 \x03(\x04\x12\x0f\n\x07through\x18\x03 \x01(\x04\":\n\x0c\x43ompareState\x12*\n\x0b\x66ingerprint\x18\x01 \x01(\x0e\x32\x15.synod.v1.Fingerprint\"\x1b\n\tSaveState\x12\x0e\n\x06ticket\x18\x01 \x01(\x0c\"8\n\x0cTestSnapshot\x12(\n\ncheckpoint\x18\x01 \x01(\x0b\x32\x14.synod.v1.Checkpoint\"\x81\x01\n\rReplicaStatus\x12\x11\n\tcaught_up\x18\x01 \x01(\x08\x12\x0f\n\x07\x63ut_off\x18\x02 \x01(\x08\x12\x12\n\ncheckpoint\x18\x03 \x01(\x04\x12\x17\n\x0fneeds_admission\x18\x04 \x01(\x08\x12\x0f\n\x07warning\x18\x05 \x01(\t\x12\x0e\n\x06ticket\x18\x06 \x01(\x0c\"\x8c\x02\n\x14ReportReplicaRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07replica\x18\x02 \x01(\x04\x12\n\n\x02id\x18\x03 \x01(\x04\x12\x13\n\x0b\x66ingerprint\x18\x04 \x01(\x0c\x12\'\n\x04took\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x1c\n\x14restored_fingerprint\x18\x06 \x01(\x0c\x12\x1e\n\x16\x63heckpoint_fingerprint\x18\x07 \x01(\x0c\x12\x0f\n\x07skipped\x18\x08 \x01(\x04\x12)\n\x07\x66\x61ilure\x18\t \x01(\x0e\x32\x18.synod.v1.ReplicaFailure\x12\x11\n\tfailed_at\x18\n \x01(\x04\"*\n\x15ReportReplicaResponse\x12\x11\n\tcontinues\x18\x01 \x01(\x08\"3\n\x12SyncReplicaRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07replica\x18\x02 \x01(\x04\"$\n\x13SyncReplicaResponse\x12\r\n\x05index\x18\x01 \x01(\x04\"?\n\x13\x41\x64mitCommandRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04type\x18\x02 \x01(\t\x12\x0c\n\x04tags\x18\x03 \x03(\t\"\x16\n\x14\x41\x64mitCommandResponse\"A\n\x13ListMachinesRequest\x12*\n\x0b\x63onsistency\x18\x01 \x01(\x0b\x32\x15.synod.v1.Consistency\"R\n\x14ListMachinesResponse\x12\'\n\x08machines\x18\x01 \x03(\x0b\x32\x15.synod.v1.MachineInfo\x12\x11\n\tunchecked\x18\x02 \x01(\t\"\xa0\x02\n\x0bMachineInfo\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x1e\n\x05query\x18\x02 \x01(\x0b\x32\x0f.synod.v1.Query\x12\x12\n\ntombstones\x18\x03 \x03(\t\x12\x16\n\x0e\x61ll_tombstones\x18\x04 \x01(\x08\x12(\n\ncheckpoint\x18\x05 \x01(\x0b\x32\x14.synod.v1.Checkpoint\x12\x33\n\x0f\x63heckpoint_time\x18\x06 \x01(\x0b\x32\x1a.google.protobuf.Timestamp\x12\x15\n\rvalid_through\x18\x07 \x01(\x04\x12\'\n\x08replicas\x18\x08 \x03(\x0b\x32\x15.synod.v1.ReplicaInfo\x12\x18\n\x10\x62locked_releases\x18\t \x03(\t\"o\n\x0bReplicaInfo\x12\x0b\n\x03pod\x18\x01 \x01(\t\x12\x0f\n\x07release\x18\x02 \x01(\t\x12%\n\x05state\x18\x03 \x01(\x0e\x32\x16.synod.v1.ReplicaState\x12\x0b\n\x03lag\x18\x04 \x01(\x04\x12\x0e\n\x06reason\x18\x05 \x01(\t\"\xb8\x01\n\x14UpdateMachineRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x1e\n\x05query\x18\x02 \x01(\x0b\x32\x0f.synod.v1.Query\x12\x31\n\ntombstones\x18\x03 \x01(\x0b\x32\x1d.synod.v1.TombstoneCategories\x12\x16\n\x0e\x61\x63\x63\x65pt_release\x18\x04 \x01(\t\x12\x13\n\x0b\x63lear_stops\x18\x05 \x01(\x08\x12\x12\n\nunregister\x18\x06 \x01(\x08\")\n\x13TombstoneCategories\x12\x12\n\ncategories\x18\x01 \x03(\t\"?\n\x15UpdateMachineResponse\x12&\n\x07machine\x18\x01 \x01(\x0b\x32\x15.synod.v1.MachineInfo*\\\n\x0b\x46ingerprint\x12\x1b\n\x17\x46INGERPRINT_UNSPECIFIED\x10\x00\x12\x16\n\x12\x46INGERPRINT_DIGEST\x10\x01\x12\x18\n\x14\x46INGERPRINT_SNAPSHOT\x10\x02*\xc1\x01\n\x0eReplicaFailure\x12\x1f\n\x1bREPLICA_FAILURE_UNSPECIFIED\x10\x00\x12\x19\n\x15REPLICA_FAILURE_APPLY\x10\x01\x12\x1c\n\x18REPLICA_FAILURE_SNAPSHOT\x10\x02\x12\x1b\n\x17REPLICA_FAILURE_RESTORE\x10\x03\x12\x1a\n\x16REPLICA_FAILURE_DIGEST\x10\x04\x12\x1c\n\x18REPLICA_FAILURE_TRANSFER\x10\x05*\x9b\x01\n\x0cReplicaState\x12\x1d\n\x19REPLICA_STATE_UNSPECIFIED\x10\x00\x12\x18\n\x14REPLICA_STATE_AGREED\x10\x01\x12\x1c\n\x18REPLICA_STATE_UNVERIFIED\x10\x02\x12\x19\n\x15REPLICA_STATE_DIFFERS\x10\x03\x12\x19\n\x15REPLICA_STATE_STOPPED\x10\x04\x32\xec\x03\n\x08Machines\x12R\n\rFollowMachine\x12\x1e.synod.v1.FollowMachineRequest\x1a\x1f.synod.v1.FollowMachineResponse0\x01\x12P\n\rReportReplica\x12\x1e.synod.v1.ReportReplicaRequest\x1a\x1f.synod.v1.ReportReplicaResponse\x12J\n\x0bSyncReplica\x12\x1c.synod.v1.SyncReplicaRequest\x1a\x1d.synod.v1.SyncReplicaResponse\x12M\n\x0c\x41\x64mitCommand\x12\x1d.synod.v1.AdmitCommandRequest\x1a\x1e.synod.v1.AdmitCommandResponse\x12M\n\x0cListMachines\x12\x1d.synod.v1.ListMachinesRequest\x1a\x1e.synod.v1.ListMachinesResponse\x12P\n\rUpdateMachine\x12\x1e.synod.v1.UpdateMachineRequest\x1a\x1f.synod.v1.UpdateMachineResponseB*\n\x0c\x64\x65v.synod.v1B\rMachinesProtoP\x01\xaa\x02\x08Synod.V1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,12 +36,12 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'synod.v1.machines_pb2', _gl
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\014dev.synod.v1B\rMachinesProtoP\001\252\002\010Synod.V1'
-  _globals['_FINGERPRINT']._serialized_start=2686
-  _globals['_FINGERPRINT']._serialized_end=2778
-  _globals['_REPLICAFAILURE']._serialized_start=2781
-  _globals['_REPLICAFAILURE']._serialized_end=2974
-  _globals['_REPLICASTATE']._serialized_start=2977
-  _globals['_REPLICASTATE']._serialized_end=3132
+  _globals['_FINGERPRINT']._serialized_start=2703
+  _globals['_FINGERPRINT']._serialized_end=2795
+  _globals['_REPLICAFAILURE']._serialized_start=2798
+  _globals['_REPLICAFAILURE']._serialized_end=2991
+  _globals['_REPLICASTATE']._serialized_start=2994
+  _globals['_REPLICASTATE']._serialized_end=3149
   _globals['_FOLLOWMACHINEREQUEST']._serialized_start=151
   _globals['_FOLLOWMACHINEREQUEST']._serialized_end=503
   _globals['_STOREDPOSITION']._serialized_start=505
@@ -58,34 +58,34 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_SAVESTATE']._serialized_end=1166
   _globals['_TESTSNAPSHOT']._serialized_start=1168
   _globals['_TESTSNAPSHOT']._serialized_end=1224
-  _globals['_REPLICASTATUS']._serialized_start=1226
-  _globals['_REPLICASTATUS']._serialized_end=1339
-  _globals['_REPORTREPLICAREQUEST']._serialized_start=1342
-  _globals['_REPORTREPLICAREQUEST']._serialized_end=1610
-  _globals['_REPORTREPLICARESPONSE']._serialized_start=1612
-  _globals['_REPORTREPLICARESPONSE']._serialized_end=1654
-  _globals['_SYNCREPLICAREQUEST']._serialized_start=1656
-  _globals['_SYNCREPLICAREQUEST']._serialized_end=1707
-  _globals['_SYNCREPLICARESPONSE']._serialized_start=1709
-  _globals['_SYNCREPLICARESPONSE']._serialized_end=1745
-  _globals['_ADMITCOMMANDREQUEST']._serialized_start=1747
-  _globals['_ADMITCOMMANDREQUEST']._serialized_end=1810
-  _globals['_ADMITCOMMANDRESPONSE']._serialized_start=1812
-  _globals['_ADMITCOMMANDRESPONSE']._serialized_end=1834
-  _globals['_LISTMACHINESREQUEST']._serialized_start=1836
-  _globals['_LISTMACHINESREQUEST']._serialized_end=1901
-  _globals['_LISTMACHINESRESPONSE']._serialized_start=1903
-  _globals['_LISTMACHINESRESPONSE']._serialized_end=1985
-  _globals['_MACHINEINFO']._serialized_start=1988
-  _globals['_MACHINEINFO']._serialized_end=2276
-  _globals['_REPLICAINFO']._serialized_start=2278
-  _globals['_REPLICAINFO']._serialized_end=2389
-  _globals['_UPDATEMACHINEREQUEST']._serialized_start=2392
-  _globals['_UPDATEMACHINEREQUEST']._serialized_end=2576
-  _globals['_TOMBSTONECATEGORIES']._serialized_start=2578
-  _globals['_TOMBSTONECATEGORIES']._serialized_end=2619
-  _globals['_UPDATEMACHINERESPONSE']._serialized_start=2621
-  _globals['_UPDATEMACHINERESPONSE']._serialized_end=2684
-  _globals['_MACHINES']._serialized_start=3135
-  _globals['_MACHINES']._serialized_end=3627
+  _globals['_REPLICASTATUS']._serialized_start=1227
+  _globals['_REPLICASTATUS']._serialized_end=1356
+  _globals['_REPORTREPLICAREQUEST']._serialized_start=1359
+  _globals['_REPORTREPLICAREQUEST']._serialized_end=1627
+  _globals['_REPORTREPLICARESPONSE']._serialized_start=1629
+  _globals['_REPORTREPLICARESPONSE']._serialized_end=1671
+  _globals['_SYNCREPLICAREQUEST']._serialized_start=1673
+  _globals['_SYNCREPLICAREQUEST']._serialized_end=1724
+  _globals['_SYNCREPLICARESPONSE']._serialized_start=1726
+  _globals['_SYNCREPLICARESPONSE']._serialized_end=1762
+  _globals['_ADMITCOMMANDREQUEST']._serialized_start=1764
+  _globals['_ADMITCOMMANDREQUEST']._serialized_end=1827
+  _globals['_ADMITCOMMANDRESPONSE']._serialized_start=1829
+  _globals['_ADMITCOMMANDRESPONSE']._serialized_end=1851
+  _globals['_LISTMACHINESREQUEST']._serialized_start=1853
+  _globals['_LISTMACHINESREQUEST']._serialized_end=1918
+  _globals['_LISTMACHINESRESPONSE']._serialized_start=1920
+  _globals['_LISTMACHINESRESPONSE']._serialized_end=2002
+  _globals['_MACHINEINFO']._serialized_start=2005
+  _globals['_MACHINEINFO']._serialized_end=2293
+  _globals['_REPLICAINFO']._serialized_start=2295
+  _globals['_REPLICAINFO']._serialized_end=2406
+  _globals['_UPDATEMACHINEREQUEST']._serialized_start=2409
+  _globals['_UPDATEMACHINEREQUEST']._serialized_end=2593
+  _globals['_TOMBSTONECATEGORIES']._serialized_start=2595
+  _globals['_TOMBSTONECATEGORIES']._serialized_end=2636
+  _globals['_UPDATEMACHINERESPONSE']._serialized_start=2638
+  _globals['_UPDATEMACHINERESPONSE']._serialized_end=2701
+  _globals['_MACHINES']._serialized_start=3152
+  _globals['_MACHINES']._serialized_end=3644
 # @@protoc_insertion_point(module_scope)

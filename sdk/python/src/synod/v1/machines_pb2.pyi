@@ -143,18 +143,20 @@ class TestSnapshot(_message.Message):
     def __init__(self, checkpoint: _Optional[_Union[_checkpoints_pb2.Checkpoint, _Mapping]] = ...) -> None: ...
 
 class ReplicaStatus(_message.Message):
-    __slots__ = ("caught_up", "cut_off", "checkpoint", "needs_admission", "warning")
+    __slots__ = ("caught_up", "cut_off", "checkpoint", "needs_admission", "warning", "ticket")
     CAUGHT_UP_FIELD_NUMBER: _ClassVar[int]
     CUT_OFF_FIELD_NUMBER: _ClassVar[int]
     CHECKPOINT_FIELD_NUMBER: _ClassVar[int]
     NEEDS_ADMISSION_FIELD_NUMBER: _ClassVar[int]
     WARNING_FIELD_NUMBER: _ClassVar[int]
+    TICKET_FIELD_NUMBER: _ClassVar[int]
     caught_up: bool
     cut_off: bool
     checkpoint: int
     needs_admission: bool
     warning: str
-    def __init__(self, caught_up: bool = ..., cut_off: bool = ..., checkpoint: _Optional[int] = ..., needs_admission: bool = ..., warning: _Optional[str] = ...) -> None: ...
+    ticket: bytes
+    def __init__(self, caught_up: bool = ..., cut_off: bool = ..., checkpoint: _Optional[int] = ..., needs_admission: bool = ..., warning: _Optional[str] = ..., ticket: _Optional[bytes] = ...) -> None: ...
 
 class ReportReplicaRequest(_message.Message):
     __slots__ = ("name", "replica", "id", "fingerprint", "took", "restored_fingerprint", "checkpoint_fingerprint", "skipped", "failure", "failed_at")
