@@ -65,7 +65,8 @@ func TestCommandsAreAppliedWhileASnapshotStreams(t *testing.T) {
 	var open, scratches atomic.Int64
 	gate := make(chan struct{})
 	first := startCurrent(t, client, &blob{gate: gate, open: &open, scratches: &scratches}, machine.CheckpointEvery(1), machine.Release("1"))
-	eventually(t, "the test at the start has ended", func() bool { return scratches.Load() == 1 && open.Load() == 0 })
+	// The first release has restored its own first checkpoint, so it needs no scratch instance.
+	eventually(t, "the first snapshot is closed", func() bool { return scratches.Load() == 0 && open.Load() == 0 })
 	must(first.Propose(ctx, []byte("grow")))
 	eventually(t, "a snapshot is being written", func() bool { return open.Load() == 1 })
 	if size, err := first.Propose(ctx, nil); err != nil || size != blobStep {
@@ -79,5 +80,5 @@ func TestCommandsAreAppliedWhileASnapshotStreams(t *testing.T) {
 	if size, err := second.Propose(ctx, nil); err != nil || size != blobStep || second.StartIndex() == 0 {
 		t.Errorf("after a restore at %d, a proposal gave %d, %v", second.StartIndex(), size, err)
 	}
-	eventually(t, "the second release is tested", func() bool { return scratches.Load() == 2 && open.Load() == 0 })
+	eventually(t, "the second release is tested", func() bool { return scratches.Load() == 1 && open.Load() == 0 })
 }

@@ -149,10 +149,12 @@ def test_a_scratch_machine_is_used_and_closed(synod_log: Client) -> None:
 
 
 def test_an_idle_state_stays_valid_without_a_new_checkpoint(synod_log: Client) -> None:
-    with Replica(synod_log, Padded(), query=Query(types=["own"]), checkpoint_name="idle", checkpoint_interval=0.2):
+    commands = Query(types=["own"])
+    with Replica(synod_log, Padded(), query=commands, checkpoint_name="idle", checkpoint_interval=0.2) as replica:
         last = synod_log.append_many(["other"] * 10).last_index
         checkpoints = synod_log.checkpoints.named("idle")
-        eventually(lambda: checkpoints.list()[-1].valid_through == last)
+        # The list has this index only once a trim needs it, which a conformance case shows.
+        eventually(lambda: replica.checkpoint == last)
         assert [checkpoint.index for checkpoint in checkpoints.list()] == [0]
 
 

@@ -116,14 +116,16 @@ test("methods that return a promise without being declared async stop the replic
   await assert.rejects(start({ snapshot: late }), { ...failure("snapshot"), index: 0 });
   await log.append("1");
   await assert.rejects((await start({ apply: late })).done, failure("apply"));
-  await assert.rejects((await start({ snapshot: late })).done, failure("snapshot"));
-  await assert.rejects((await start({ snapshot: () => unchecked({}) })).done, /the result of snapshot must be a string/);
+  // The restored state is compared with its checkpoint, so a broken snapshot fails these starts too.
+  await assert.rejects(start({ snapshot: late }), { ...failure("snapshot"), index: 0 });
+  await assert.rejects(start({ snapshot: () => unchecked({}) }), /the result of snapshot must be a string/);
   assert.deepEqual(
     (await log.checkpoints.list()).map(({ index }) => index),
     [0],
   );
   await log.checkpoints.save(1, "1");
-  await assert.rejects(start({ restore: late }), failure("restore"));
+  // The error is that of the last checkpoint that was tried.
+  await assert.rejects(start({ restore: late }), { ...failure("restore"), index: 0 });
 
   await using replica = await start({});
   await assert.rejects(

@@ -235,7 +235,8 @@ test("commands are applied while a snapshot streams", async () => {
   });
   const observed = { gate, open: 0, scratches: 0 };
   const first = await Replica.start(cluster.client(), new Blob(observed), { checkpointEvery: 1, release: "1" });
-  await eventually(() => observed.scratches === 1 && observed.open === 0);
+  // The first release has restored its own first checkpoint, so it needs no scratch instance.
+  await eventually(() => observed.scratches === 0 && observed.open === 0);
   await first.propose("20");
   await eventually(() => observed.open === 1);
   assert.equal(await first.propose("0"), 20);
@@ -246,5 +247,5 @@ test("commands are applied while a snapshot streams", async () => {
   await using second = await Replica.start(cluster.client(), new Blob(observed), { release: "2" });
   assert.ok(second.startedFrom > 0);
   assert.equal(await second.propose("0"), 20);
-  await eventually(() => observed.scratches === 2 && observed.open === 0);
+  await eventually(() => observed.scratches === 1 && observed.open === 0);
 });
