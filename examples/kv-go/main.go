@@ -20,9 +20,12 @@ import (
 type store map[string]string
 
 func (s store) Apply(entry synod.Entry) (any, error) {
+	if err := json.Unmarshal(entry.Payload, new(map[string]any)); err != nil {
+		return nil, errors.Join(machine.ErrInvalidEntry, err)
+	}
 	var command store
 	if err := json.Unmarshal(entry.Payload, &command); err != nil {
-		return nil, errors.Join(machine.ErrInvalidEntry, err)
+		return nil, err // A later release may know this command, so this one must not skip it.
 	}
 	maps.Copy(s, command)
 	return nil, nil

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"synod.dev/sdk/go/machine"
+	"synod.dev/sdk/go/synod"
 	"synod.dev/sdk/go/synodtest"
 )
 
@@ -77,6 +80,14 @@ func call(ctx context.Context, t *testing.T, method, url string) string {
 	return string(body)
 }
 
+func TestAnUnknownCommandIsNotSkipped(t *testing.T) {
+	values := store{}
+	_, err := values.Apply(synod.Entry{Payload: []byte(`{"half": "set", "other": 1}`)})
+	if err == nil || errors.Is(err, machine.ErrInvalidEntry) || len(values) > 0 {
+		t.Errorf("it gave %v, and left %v", err, values)
+	}
+}
+
 // What one replica has taken the others show, across a killed leader.
 func TestKilledLeader(t *testing.T) {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -87,7 +98,7 @@ func TestKilledLeader(t *testing.T) {
 		replicas = append(replicas, start(ctx, t, socket))
 	}
 	// Entries that are no commands are skipped, and change nothing.
-	for _, foreign := range []string{"hello", "null", `{"half": "set", "other": 1}`} {
+	for _, foreign := range []string{"hello", "null", `{"half": "set", "other":`} {
 		if _, err := cluster.Client(0).Append(ctx, []byte(foreign)); err != nil {
 			t.Fatal(err)
 		}

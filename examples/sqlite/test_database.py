@@ -1,5 +1,6 @@
 """Runs database.py beside the members, as a user does, and kills it and the leader on the way."""
 
+import io
 import json
 import os
 import shutil
@@ -7,11 +8,14 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import closing
+from datetime import datetime, timezone
 from http.client import HTTPConnection
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import urlencode
 
 import pytest
+from database import Database
 
 PROGRAM = Path(__file__).parent / "database.py"
 CREATE = ["CREATE TABLE stock (count CHECK (count >= 0))"], ["INSERT INTO stock VALUES (?)", 10]
@@ -154,3 +158,55 @@ def test_a_new_replica_catches_up_before_it_listens(synod_cluster, synod_log, st
     server.kill()
     with closing(sqlite3.connect(server.path)) as file:
         assert file.execute("SELECT last FROM synod_position").fetchone() == (301,)
+
+
+def apply(database, index, *statements):
+    time = datetime.fromtimestamp(index, timezone.utc)
+    return database.apply(SimpleNamespace(index=index, time=time, payload=json.dumps(statements)))
+
+
+def test_a_snapshot_has_the_state_of_its_moment(tmp_path):
+    with closing(Database(tmp_path / "db", "log")) as database, closing(database.scratch()) as scratch:
+        apply(database, 1, *CREATE)
+        digest, snapshot = database.digest(), database.snapshot()
+        apply(database, 2, TAKE)
+        with closing(snapshot):
+            scratch.restore_from(io.BytesIO(b"".join(snapshot)))
+        assert scratch.digest() == digest != database.digest()
+        apply(scratch, 2, TAKE)
+        assert scratch.digest() == database.digest()
+    assert [file.name for file in tmp_path.iterdir()] == ["db"]
+
+
+def test_a_failed_restore_leaves_the_database_alone(tmp_path):
+    class Interrupted(io.BytesIO):
+        def read(self, size):
+            if chunk := super().read(size):
+                return chunk
+            raise OSError("the download has failed")
+
+    with closing(Database(tmp_path / "db", "log")) as database:
+        apply(database, 1, *CREATE)
+        state = b"".join(database.snapshot())
+        apply(database, 2, TAKE)
+        digest = database.digest()
+        for stream in (Interrupted(state), io.BytesIO(state[:5000]), io.BytesIO(b"no database"), io.BytesIO()):
+            with pytest.raises((OSError, sqlite3.Error)):
+                database.restore_from(stream)
+            assert (database.digest(), database.position()) == (digest, ("log", 2))
+
+
+def test_the_digest_notices_a_changed_apply_outside_the_sampled_rows(tmp_path):
+    class Rounding(Database):
+        def run(self, authorizer, sql, *parameters):
+            return super().run(authorizer, sql, *map(round, parameters))
+
+    with closing(Database(tmp_path / "old", "log")) as old, closing(Rounding(tmp_path / "new", "log")) as new:
+        for database in (old, new):
+            apply(database, 1, *CREATE, *[["INSERT INTO stock VALUES (1)"]] * 100)
+            odd_tables = ['CREATE TABLE "a""b" (x PRIMARY KEY) WITHOUT ROWID'], ["CREATE TABLE texts (x)"]
+            assert "rows" in apply(database, 2, *odd_tables, ["INSERT INTO texts VALUES (CAST(x'ff' AS TEXT))"])
+        assert old.digest() == new.digest()
+        for database in (old, new):
+            apply(database, 3, ["UPDATE stock SET count = ? WHERE rowid = 1", 1.5])
+        assert old.digest() != new.digest()
