@@ -5,6 +5,7 @@ mod contract;
 mod judges;
 mod languages;
 mod loops;
+mod machines;
 mod misuse;
 mod recipes;
 mod testing;
