@@ -23,6 +23,7 @@ mod guides;
 mod history;
 mod http;
 mod lost_quorum;
+mod machine_commands;
 mod memory;
 mod messages;
 mod metrics;
