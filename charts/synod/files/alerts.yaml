@@ -110,6 +110,16 @@ groups:
         annotations:
           summary: The queue {{ $labels.queue }} of {{ $labels.namespace }}/{{ $labels.paxoscluster }} has dead letters or is stalled.
           description: The log is not trimmed past these jobs until they are finished, retried or cancelled.
+      # Each member counts the replicas of the whole log. Only a member that has a leader is believed, since another may be behind.
+      - alert: SynodReplicaFailing
+        expr: >-
+          max by (namespace, paxoscluster, machine, state) (synod_machine_replicas{state=~"stopped|differs"}
+          and on (namespace, paxoscluster, pod) max_over_time(synod_has_leader[2m]) == 1) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A replica of the machine {{ $labels.machine }} in {{ $labels.namespace }}/{{ $labels.paxoscluster }} has the state {{ $labels.state }}.
+          description: A stopped replica applies no commands, and one that differs may give wrong answers. `kubectl synod why` has the reason.
       - alert: SynodClockWasAhead
         expr: >-
           min by (namespace, paxoscluster) (synod_schedule_ahead_seconds) > 0

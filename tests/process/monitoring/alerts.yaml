@@ -288,6 +288,39 @@ tests:
             exp_annotations:
               summary: "The queue mail of ns/shop has dead letters or is stalled."
               description: "The log is not trimmed past these jobs until they are finished, retried or cancelled."
+  - name: "SynodReplicaFailing: a replica stops; its release is reverted, which a member that is cut off does not learn"
+    interval: 1m
+    input_series:
+      - {series: 'synod_has_leader{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '1x30'}
+      - {series: 'synod_has_leader{namespace="ns", paxoscluster="shop", pod="shop-1"}', values: '1x12 0x17'}
+      - {series: 'synod_machine_replicas{namespace="ns", paxoscluster="shop", pod="shop-0", machine="bank", state="agreed"}', values: '2x30'}
+      - {series: 'synod_machine_replicas{namespace="ns", paxoscluster="shop", pod="shop-0", machine="bank", state="unverified"}', values: '1x30'}
+      - {series: 'synod_machine_replicas{namespace="ns", paxoscluster="shop", pod="shop-0", machine="bank", state="stopped"}', values: '0x4 1x9 0x15'}
+      - {series: 'synod_machine_replicas{namespace="ns", paxoscluster="shop", pod="shop-1", machine="bank", state="stopped"}', values: '0x4 1x25'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: SynodReplicaFailing, exp_alerts: []}
+      - eval_time: 8m
+        alertname: SynodReplicaFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, machine: bank, state: stopped}
+            exp_annotations:
+              summary: "A replica of the machine bank in ns/shop has the state stopped."
+              description: "A stopped replica applies no commands, and one that differs may give wrong answers. `kubectl synod why` has the reason."
+      - {eval_time: 20m, alertname: SynodReplicaFailing, exp_alerts: []}
+  - name: "SynodReplicaFailing: a replica differs"
+    interval: 1m
+    input_series:
+      - {series: 'synod_has_leader{namespace="ns", paxoscluster="shop", pod="shop-0"}', values: '1x30'}
+      - {series: 'synod_machine_replicas{namespace="ns", paxoscluster="shop", pod="shop-0", machine="bank", state="differs"}', values: '0x4 2x25'}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: SynodReplicaFailing, exp_alerts: []}
+      - eval_time: 8m
+        alertname: SynodReplicaFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, machine: bank, state: differs}
+            exp_annotations:
+              summary: "A replica of the machine bank in ns/shop has the state differs."
+              description: "A stopped replica applies no commands, and one that differs may give wrong answers. `kubectl synod why` has the reason."
   - name: "SynodClockWasAhead: a schedule is ahead of every clock"
     interval: 1m
     input_series:

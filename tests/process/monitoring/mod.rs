@@ -13,7 +13,7 @@ use live::{Prometheus, dashboard, document, get, metrics_in, programs, root};
 use synod_client::AppendOptions;
 
 /// Largest number of alerts: more are not read.
-const MAX_ALERTS: usize = 26;
+const MAX_ALERTS: usize = 27;
 const ALERT_TESTS: [&str; 2] =
     ["tests/process/monitoring/alerts.yaml", "tests/process/monitoring/slow_alerts.yaml"];
 
@@ -70,7 +70,7 @@ fn the_dashboard_shows_what_the_guide_names() {
 }
 
 /// A member with everything that has metrics: certificates, requests that succeed and fail, a consumer, a remote client,
-/// and a peer that follows it.
+/// a state machine, and a peer that follows it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_member_exports_what_the_page_the_alerts_and_the_dashboard_name() {
@@ -93,6 +93,7 @@ async fn a_member_exports_what_the_page_the_alerts_and_the_dashboard_name() {
     let client = member.client();
     client.consumers().register("billing").await.unwrap();
     client.queue("mail").create(synod_client::Query::tags(["mail"])).await.unwrap();
+    let _replica = crate::machine_commands::start_bank(member, "bank", "v1").await.unwrap();
     let address = free_address();
     let prometheus = Prometheus::start(dir.path(), address, member.health);
     let appending = tokio::spawn(async move {
