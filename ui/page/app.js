@@ -14,6 +14,7 @@ import { locks, schedules } from "./coordination.js";
 import { element, navigate, notice, render, url } from "./dom.js";
 import { entries } from "./entries.js";
 import { count } from "./format.js";
+import { machines } from "./machines.js";
 import { overview } from "./overview.js";
 import { queues } from "./queues.js";
 import { search } from "./search.js";
@@ -22,7 +23,7 @@ import { tables } from "./tables.js";
 
 const VIEWS = {
   "/": overview, "/entries": entries, "/streams": streams, "/consumers": consumers, "/queues": queues, "/schedules": schedules, "/locks": locks,
-  "/tables": tables, "/search": search,
+  "/tables": tables, "/machines": machines, "/search": search,
 };
 const POLL_MS = 1_000;
 /** A member counts the backlog of each queue for each request. */

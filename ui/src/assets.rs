@@ -3,8 +3,18 @@
 /// The page, at the path of each view.
 pub(crate) const PAGE: &str = include_str!("../page/index.html");
 /// The paths of the views.
-pub(crate) const VIEWS: [&str; 9] =
-    ["/", "/entries", "/streams", "/consumers", "/queues", "/schedules", "/locks", "/tables", "/search"];
+pub(crate) const VIEWS: [&str; 10] = [
+    "/",
+    "/entries",
+    "/streams",
+    "/consumers",
+    "/queues",
+    "/schedules",
+    "/locks",
+    "/tables",
+    "/machines",
+    "/search",
+];
 
 macro_rules! embed {
     ($($name:literal),* $(,)?) => { &[$(($name, include_str!(concat!("../page/", $name)))),*] };
@@ -24,6 +34,7 @@ const FILES: &[(&str, &str)] = embed![
     "icon.svg",
     "jobs.js",
     "log.js",
+    "machines.js",
     "members.js",
     "overview.js",
     "payload.js",

@@ -17,7 +17,7 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// The routes of a member's API that the page reads.
-const MEMBER_ROUTES: [&str; 11] = [
+const MEMBER_ROUTES: [&str; 12] = [
     "/v1/entries",
     "/v1/tail",
     "/v1/streams",
@@ -29,6 +29,7 @@ const MEMBER_ROUTES: [&str; 11] = [
     "/v1/tables/{table}",
     "/v1/schedules",
     "/v1/locks",
+    "/v1/machines",
 ];
 /// Those that it may post to if actions are allowed. A member records each in its audit log.
 const ACTION_ROUTES: [&str; 3] =

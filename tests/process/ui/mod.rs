@@ -118,7 +118,7 @@ async fn synod_ui_changes_nothing_and_has_no_faults() {
     let metrics = format!("--metrics={}", member.health);
     let ui = Ui::start(&["ui", "--socket", member.socket.to_str().unwrap(), &metrics]);
     for method in ["POST", "PUT", "PATCH", "DELETE"] {
-        for path in ["entries", "queues", "queues/q/jobs", "consumers", "schedules", "locks"] {
+        for path in ["entries", "queues", "queues/q/jobs", "consumers", "schedules", "locks", "machines"] {
             let status = ui.request(&format!("{method} /api/members/member/v1/{path}")).status;
             assert_eq!(status, 405, "{method} {path}");
         }
@@ -129,6 +129,7 @@ async fn synod_ui_changes_nothing_and_has_no_faults() {
         "POST /api/members/member/v1/queues/q/cancel?indexes=1",
         "POST /api/members/member/v1/queues/q/retry?indexes=1",
         "POST /api/members/member/v1/queues/q/update?paused=true",
+        "POST /api/members/member/v1/machines/update?clear_stops=true",
         "POST /api/members/member/faults/kill",
         "GET /api/members/member/v1/checkpoints",
         "GET /api/members/member/v1/entries/../checkpoints",
@@ -194,8 +195,9 @@ fn synod_ui_reads_a_remote_log_with_the_users_token() {
 }
 
 /// Runs a file of ui/tests.
-fn run_in_browser(file: &str) {
+fn run_in_browser(file: &str, variables: &[(&str, &str)]) {
     let mut node = Command::new("node");
+    node.envs(variables.iter().copied());
     node.arg(Path::new("../../ui/tests").join(file)).env("SYNOD", env!("CARGO_BIN_EXE_synod"));
     assert!(node.status().expect("the tests need Node").success());
 }
@@ -203,13 +205,22 @@ fn run_in_browser(file: &str) {
 #[test]
 #[ignore = "suite: ui"]
 fn page_works_in_a_browser() {
-    run_in_browser("browser.mjs");
+    run_in_browser("browser.mjs", &[]);
 }
 
 #[test]
 #[ignore = "suite: ui"]
 fn page_works_with_a_large_log() {
-    run_in_browser("large.mjs");
+    run_in_browser("large.mjs", &[]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: ui"]
+async fn page_shows_machines_and_their_replicas() {
+    let (cluster, name) = (Cluster::start_formed(3).await, "<img src=x onerror=alert(1)>bank");
+    let _replicas = crate::machine_commands::diverge(&cluster, name).await;
+    let socket = cluster.members[0].socket.to_str().unwrap();
+    run_in_browser("machines.mjs", &[("SYNOD_SOCKET", socket), ("MACHINE", name)]);
 }
 
 #[test]
