@@ -8,6 +8,7 @@ mod failures;
 mod forks;
 mod history;
 mod jobs;
+mod machines;
 mod moves;
 mod recoveries;
 mod restores;

@@ -14,6 +14,7 @@ mod bad_input;
 mod checkpoints;
 mod consumers;
 mod coordination;
+mod machines;
 mod openapi;
 mod property;
 mod removal;
