@@ -125,7 +125,8 @@ impl Machine {
         if is_adopted {
             input.begin_era(last_index, query, false);
         }
-        let registration = Registration { index: last_index, is_adopted, is_surveyed: false };
+        let registration =
+            Registration { index: last_index, is_adopted, is_surveyed: false, has_changed: false };
         for category in tombstones {
             input.follow_category(category, registration.rule_after(), last_index);
         }
@@ -162,6 +163,9 @@ impl Machine {
             }
             MachineAction::Report { member, groups, events } => {
                 let record = Arc::make_mut(&mut self.record);
+                if record.registration.is_adopted {
+                    record.roster.note_followers(&groups);
+                }
                 record.roster.set_groups(member, groups);
                 for event in events {
                     divergences.extend(record.note_event(event, log.checkpoints));
@@ -225,7 +229,9 @@ impl Machine {
             if checked_through < last_index && may_have_match(&added, checked_through, log) {
                 return Err(ApplyError::Recheck);
             }
-            Arc::make_mut(&mut self.record).input.widen(added);
+            let record = Arc::make_mut(&mut self.record);
+            record.input.widen(added);
+            record.registration.has_changed = true;
         }
         for category in tombstones {
             Arc::make_mut(&mut self.record).input.follow_category(category, last_index, last_index);
@@ -279,7 +285,8 @@ impl Machine {
         }
         self.last_input = self.last_input(last_index);
         self.last_erasure = self.last_erasure(log.history.removals.last_erasure);
-        Arc::make_mut(&mut self.record).input = input;
+        let record = Arc::make_mut(&mut self.record);
+        (record.input, record.registration.has_changed) = (input, true);
         Ok(())
     }
 }

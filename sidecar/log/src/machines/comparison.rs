@@ -120,6 +120,14 @@ pub(super) struct Comparisons {
 struct Vote<'a> {
     replica: &'a ReplicaName,
     fingerprint: Fingerprint,
+    /// The last entry that any replica is known to have skipped.
+    last_skip: Index,
+}
+
+impl<'a> Vote<'a> {
+    fn of(own: &'a Observation, skips: &Skips) -> Option<Vote<'a>> {
+        Some(Vote { replica: &own.replica, fingerprint: own.fingerprint?, last_skip: skips.last_reported })
+    }
 }
 
 impl Comparisons {
@@ -138,14 +146,19 @@ impl Comparisons {
     /// Adds an answer to the round with this id, even if that has closed.
     pub(super) fn observe(&mut self, id: u64, own: Observation, roster: &mut Roster) -> Option<Divergence> {
         if let Some(round) = self.open.as_mut().filter(|round| round.id == id) {
-            round.observations.retain(|earlier| earlier.replica.id != own.replica.id);
+            // A replica answers again on a new stream, which knows less of what it has applied and skipped.
+            let is_own = |earlier: &Observation| earlier.replica.id == own.replica.id;
+            if round.observations.iter().any(|earlier| is_own(earlier) && earlier.after < own.after) {
+                return None;
+            }
+            round.observations.retain(|earlier| !is_own(earlier));
             if roster.running().any(|(listed, _)| listed.name.id == own.replica.id) {
                 round.observations.push(own);
             }
             return None;
         }
         let verdict = self.verdict.as_ref().filter(|verdict| verdict.id == id)?;
-        verdict.judge_late(Vote { replica: &own.replica, fingerprint: own.fingerprint? }, roster)
+        verdict.judge_late(Vote::of(&own, &self.skips)?, roster)
     }
 
     /// Whether every running replica has answered the open round.
@@ -180,9 +193,10 @@ impl Comparisons {
         self.skips.record(&consistent);
         if round.has_fingerprints {
             self.cost = consistent.iter().map(|own| own.took).max().unwrap_or_default();
-            let votes = consistent
-                .iter()
-                .filter_map(|own| Some(Vote { replica: &own.replica, fingerprint: own.fingerprint? }));
+            // The state of a replica that has skipped an entry is no reference until it is known that the others skip it too.
+            let is_settled =
+                |own: &&Observation| own.skipped.iter().all(|index| self.skips.is_judged(*index));
+            let votes = consistent.iter().filter(is_settled).filter_map(|own| Vote::of(own, &self.skips));
             let references = judge(&votes.collect::<Vec<_>>(), round.index, roster, &mut divergences);
             self.verdict = Some(Verdict { id: round.id, index: round.index, references });
         }
@@ -219,7 +233,7 @@ fn judge(
                     }
                 }
                 Some(reference) => divergences.extend(reference.judge(*vote, index, roster)),
-                None => note_difference(vote.replica.id, index, roster),
+                None => note_difference(*vote, index, roster),
             }
         }
         references.extend(reference);
@@ -267,14 +281,17 @@ impl Reference {
             && trust(release) == Some(Trust::Reproducible)
             && trust(&self.release) == Some(Trust::Reproducible);
         if !(is_outweighed && is_proof) {
-            note_difference(*id, index, roster);
+            note_difference(vote, index, roster);
             return None;
         }
-        // Without this, the pod would restart, restore a checkpoint and agree, and the rollout would replace the correct pods.
-        if own_age > other_age {
+        // Without a block, the pod would restart, restore a checkpoint and agree, and the rollout would replace the correct pods.
+        // But a wrong block may leave no release that can run. The release is not to blame for a state that it has found on a
+        // volume, or for a command that an older one has skipped, so it must have agreed since the last skipped entry.
+        let agreed = if let Standing::Agreed(agreed) = roster.standing(*id) { Some(*agreed) } else { None };
+        if own_age > other_age && agreed.is_some_and(|agreed| agreed >= vote.last_skip) {
             roster.release_mut(release).blocked_at = Some(index);
         }
-        let after = if let Standing::Agreed(agreed) = roster.standing(*id) { *agreed } else { Index(0) };
+        let after = agreed.unwrap_or_default();
         roster.stop(Stop { replica: vote.replica.clone(), cause: Cause::Digest, index });
         Some(Divergence { replica: *id, after })
     }
@@ -298,9 +315,12 @@ impl Verdict {
     }
 }
 
-fn note_difference(replica: u64, index: Index, roster: &mut Roster) {
-    if *roster.standing(replica) != Standing::Unverified {
-        roster.set_standing(replica, Standing::Differs(index));
+/// A difference is reported if the replica has agreed before, or if other processes of its release have.
+fn note_difference(vote: Vote<'_>, index: Index, roster: &mut Roster) {
+    let ReplicaName { id, release, .. } = vote.replica;
+    let is_reproducible = roster.release(release).is_some_and(|release| release.trust == Trust::Reproducible);
+    if *roster.standing(*id) != Standing::Unverified || vote.fingerprint.is_digest && is_reproducible {
+        roster.set_standing(*id, Standing::Differs(index));
     }
 }
 
@@ -315,7 +335,7 @@ pub(super) fn note_equal_digests(one: &str, other: &str, roster: &mut Roster) {
     let (older, newer) = by_age(one, other, roster);
     let scheme = roster.release_mut(older).scheme;
     let newer = roster.release_mut(newer);
-    if !newer.has_own_scheme {
+    if scheme >= newer.min_scheme {
         newer.scheme = newer.scheme.min(scheme);
     }
 }
@@ -323,11 +343,16 @@ pub(super) fn note_equal_digests(one: &str, other: &str, roster: &mut Roster) {
 /// Two processes of these releases have computed different digests of one checkpoint, so the difference is in their digests.
 pub(super) fn note_different_digests(one: &str, other: &str, roster: &mut Roster) {
     let (older, newer) = by_age(one, other, roster);
+    let other_scheme = roster.release_mut(older).scheme;
     let release = roster.release_mut(newer);
     if older == newer {
         release.trust = Trust::Unstable;
-    } else {
-        (release.scheme, release.has_own_scheme) = (release.number, true);
+        return;
+    }
+    // It may still share the scheme of a release between the two.
+    release.min_scheme = release.min_scheme.max(other_scheme.saturating_add(1));
+    if release.scheme < release.min_scheme {
+        release.scheme = release.number;
     }
 }
 

@@ -87,6 +87,9 @@ struct Registration {
     is_adopted: bool,
     #[n(2)]
     is_surveyed: bool,
+    /// Whether a release or an administrator has changed the query since.
+    #[n(3)]
+    has_changed: bool,
 }
 
 /// Where a checkpoint came from.

@@ -15,7 +15,7 @@ use minicbor::{Decode, Encode};
 
 const MAX_RELEASES: usize = 32;
 const MAX_STOPS: usize = 16;
-const MAX_TAINTED_PODS: usize = 256;
+const MAX_PODS: usize = 256;
 
 /// Identifies a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -164,7 +164,8 @@ impl fmt::Display for Stop {
             Cause::EarlierEntry(event_type) => write!(
                 f,
                 "this replica's query adds entries that were no commands so far, such as the one of type {event_type:?} at \
-                 index {index}: use a new type, or skip the earlier entries with `synod machine update NAME --type TYPE`"
+                 index {index}: use a new type, or skip the earlier entries with `synod machine update NAME` and a --type for \
+                 every type of the new query"
             ),
             Cause::SnapshotTest => write!(
                 f,
@@ -214,9 +215,9 @@ pub(super) struct Release {
     /// Releases with the same scheme compute the same digest of a state. It is the number of the oldest of them.
     #[n(1)]
     pub(super) scheme: u64,
-    /// Whether its digest is known to differ from those of older releases, so that it never joins their scheme.
+    /// It never joins a scheme below this one, because its digest is known to differ from that of such a release.
     #[n(2)]
-    pub(super) has_own_scheme: bool,
+    pub(super) min_scheme: u64,
     #[n(3)]
     pub(super) trust: Trust,
     /// Whether it has restored a snapshot of its own.
@@ -243,6 +244,9 @@ pub struct Roster {
     /// The pods whose stored state has diverged, until they restore a checkpoint; the oldest first.
     #[n(4)]
     tainted_pods: Vec<String>,
+    /// For a machine that had states before its registration: the pods whose replicas have caught up since; the oldest first.
+    #[n(5)]
+    followers: Vec<String>,
 }
 
 impl Roster {
@@ -309,6 +313,18 @@ impl Roster {
         self.tainted_pods.iter().any(|tainted| tainted == pod)
     }
 
+    pub(super) fn has_followed(&self, pod: &str) -> bool {
+        self.followers.iter().any(|follower| follower == pod)
+    }
+
+    pub(super) fn note_followers(&mut self, groups: &[Group]) {
+        for replica in current_replicas(groups) {
+            if !self.has_followed(&replica.pod) {
+                push_bounded(&mut self.followers, replica.pod.clone(), MAX_PODS);
+            }
+        }
+    }
+
     pub(super) fn release(&self, id: &str) -> Option<&Release> {
         self.releases.get(id)
     }
@@ -332,7 +348,7 @@ impl Roster {
         self.releases.entry(id.into()).or_insert(Release {
             number,
             scheme: number,
-            has_own_scheme: false,
+            min_scheme: 0,
             trust: Trust::Unknown,
             is_tested: false,
             blocked_at: None,
@@ -395,7 +411,7 @@ impl Roster {
         let ReplicaName { id, pod, .. } = &stop.replica;
         self.set_standing(*id, Standing::Stopped(stop.cause.clone(), stop.index));
         if stop.cause.is_divergence() && stop.cause != Cause::Blocked && !self.is_tainted(pod) {
-            push_bounded(&mut self.tainted_pods, pod.clone(), MAX_TAINTED_PODS);
+            push_bounded(&mut self.tainted_pods, pod.clone(), MAX_PODS);
         }
         self.stops.retain(|earlier| earlier.replica.pod != *pod);
         push_bounded(&mut self.stops, stop, MAX_STOPS);
@@ -408,7 +424,7 @@ impl Roster {
     /// Lets a release start whatever its tests and digests have shown.
     pub(super) fn accept(&mut self, id: &str) {
         let release = self.release_mut(id);
-        (release.scheme, release.has_own_scheme) = (release.number, true);
+        (release.scheme, release.min_scheme) = (release.number, release.number);
         (release.is_tested, release.blocked_at) = (true, None);
         self.stops.retain(|stop| stop.replica.release != id);
     }

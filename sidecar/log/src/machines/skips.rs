@@ -1,15 +1,17 @@
 //! Which entries the replicas have skipped as invalid.
 //!
 //! An entry that every replica has skipped is withheld from later ones, since a newer release might apply it in a replay. Any other
-//! entry in the judged range was applied, so a replica that skips it has diverged.
+//! entry in the judged range was applied, so a replica that skips it has diverged. A member knows what a replica has applied only
+//! since its stream began, so the range has a gap wherever all streams have ended between two rounds.
 
 use super::comparison::Observation;
 use super::roster::Cause;
 use crate::types::Index;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 
 const MAX_SKIPPED: usize = 1_024;
+const MAX_GAPS: usize = 64;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Skips {
@@ -20,6 +22,12 @@ pub(super) struct Skips {
     judged_through: Index,
     #[n(2)]
     skipped: BTreeSet<Index>,
+    /// The later ranges of which nothing is known: the last index of each, with the index after which it begins.
+    #[n(3)]
+    gaps: BTreeMap<Index, Index>,
+    /// The last entry that any replica has reported as skipped, judged or not.
+    #[n(4)]
+    pub(super) last_reported: Index,
 }
 
 impl Skips {
@@ -32,7 +40,8 @@ impl Skips {
     }
 
     pub(super) fn was_applied(&self, index: Index) -> bool {
-        index > self.known_after && self.is_judged(index) && !self.was_skipped(index)
+        let is_in_gap = self.gaps.range(index..).next().is_some_and(|(_, after)| *after < index);
+        index > self.known_after && !is_in_gap && self.is_judged(index) && !self.was_skipped(index)
     }
 
     /// The first entry at which an observation contradicts the record, or skips what one of the `others` has applied.
@@ -48,13 +57,18 @@ impl Skips {
 
     /// Records what these observations, none of which has a contradiction, say of the entries that all have reached.
     pub(super) fn record(&mut self, observations: &[Observation]) {
+        let reported = observations.iter().flat_map(|own| &own.skipped);
+        self.last_reported = reported.copied().fold(self.last_reported, Index::max);
         let Some(through) = observations.iter().map(|own| own.through).min() else { return };
         if through <= self.judged_through {
             return;
         }
         let after = observations.iter().map(|own| own.after).min().unwrap_or(through);
         if after > self.judged_through {
-            self.known_after = after;
+            self.gaps.insert(after, self.judged_through);
+        }
+        if self.gaps.len() > MAX_GAPS {
+            self.known_after = self.known_after.max(self.gaps.pop_first().unwrap_or_default().0);
         }
         let skipped = observations.iter().flat_map(|own| &own.skipped);
         self.skipped.extend(skipped.filter(|index| **index <= through && **index > self.judged_through));

@@ -69,6 +69,16 @@ impl Comparing {
         self.skipped.clear();
     }
 
+    /// Keeps what an earlier stream knows of the entries up to `applied`. Only that shows which of them the replica has applied.
+    pub(super) fn continue_from(&mut self, mut previous: Comparing, applied: Index) {
+        previous.skipped.retain(|index| *index <= applied);
+        (self.after, self.skipped) = (previous.after.min(applied), previous.skipped);
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.held_at.is_some()
+    }
+
     /// Makes the replica ask for a round, since its digests may have just become comparable.
     pub(super) fn start_over(&mut self) {
         (self.first_round, self.ready_since) = (None, None);

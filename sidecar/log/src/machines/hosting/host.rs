@@ -45,14 +45,18 @@ impl Host {
     /// Begins a session, which replaces any earlier one of the same replica. The key must be new in this process.
     pub fn open(&mut self, key: u32, spec: Spec, now: Instant) {
         self.collect_events();
-        self.sessions.retain(|_, session| session.spec.name.id != spec.name.id);
-        self.sessions.insert(key, Session::new(spec, u64::from(key) << 32, now));
+        let previous = self.find(spec.name.id).map(|(key, _)| key);
+        let mut session = Session::new(spec, u64::from(key) << 32, now);
+        if let Some(previous) = previous.and_then(|key| self.sessions.remove(&key)) {
+            session.succeed(previous);
+        }
+        self.sessions.insert(key, session);
     }
 
     /// The session's stream has ended.
     pub fn close(&mut self, key: u32, now: Instant) {
         if let Some(session) = self.sessions.get_mut(&key) {
-            session.liveness.closed_at = Some(now);
+            session.liveness.closed_at.get_or_insert(now);
         }
     }
 

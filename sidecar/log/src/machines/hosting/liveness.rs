@@ -16,6 +16,8 @@ const BUSY_SILENCE: Duration = Duration::from_secs(300);
 const MAX_DELAY: Duration = Duration::from_secs(8);
 /// A remote replica stays listed for this long after its stream has ended, since it reconnects with each new token.
 const RECONNECT_TIME: Duration = Duration::from_secs(2);
+/// The session of a replica that has diverged, or waits at a skipped entry, outlasts its stream by this time.
+const VERDICT_TIME: Duration = Duration::from_secs(10);
 const MAX_PENDING: usize = 64;
 
 #[derive(Debug)]
@@ -84,8 +86,14 @@ impl Session {
 
     /// Whether the stream has ended, and no successor is expected.
     pub(super) fn is_gone(&self, now: Instant) -> bool {
+        let Some(closed_for) = self.liveness.closed_at.map(|time| now.since(time)) else { return false };
+        // The report of a skipped entry is a request of its own. If it found no session, the replica would continue.
+        let has_diverged = self.stop.as_ref().is_some_and(|stop| stop.cause.is_divergence());
+        if has_diverged || self.comparing.is_held() {
+            return closed_for >= VERDICT_TIME;
+        }
         let may_return = self.spec.is_remote && self.stop.is_none();
-        self.liveness.closed_at.is_some_and(|time| !may_return || now.since(time) >= RECONNECT_TIME)
+        !may_return || closed_for >= RECONNECT_TIME
     }
 
     /// What the roster should say of this replica; `None` if it should not list it.

@@ -114,6 +114,15 @@ impl Session {
         }
     }
 
+    /// Takes over from the replica's previous stream what the replica cannot say itself.
+    pub(super) fn succeed(&mut self, previous: Session) {
+        // The replica may have lost the stream before the order to stop reached it.
+        self.stop = previous.stop.filter(|stop| stop.cause.is_divergence());
+        if previous.spec.state == State::Valid && self.spec.state == State::Valid {
+            self.comparing.continue_from(previous.comparing, self.spec.applied);
+        }
+    }
+
     pub(super) fn input<'a>(&'a self, view: &View<'a>) -> &'a Input {
         view.machine().map_or(&self.own_input, Machine::input)
     }
@@ -250,6 +259,10 @@ impl Session {
         let Some(machine) = view.machine().filter(|machine| !machine.input().query().matches_all()) else {
             return;
         };
+        // A replica that has come from another member may have input that this one has not applied yet.
+        if self.searched > view.last_index {
+            return;
+        }
         self.last_input = self.last_input.min(machine.last_input);
         let is_idle = machine.last_input <= self.searched;
         let through = if is_idle { view.last_index } else { view.valid_through(self.searched) };

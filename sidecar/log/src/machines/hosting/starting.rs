@@ -22,6 +22,8 @@ const TEST_RETRY_DELAY: Duration = Duration::from_secs(1);
 pub(super) struct Starting {
     /// The checkpoints that this replica has failed to restore.
     unreadable: Vec<Checkpoint>,
+    /// Those that it has failed to download. They are tried again once another restore has shown that downloads work.
+    unfetched: Vec<Checkpoint>,
     /// How long the last restore took; `None` if this stream has had none.
     restore_time: Option<Duration>,
     /// Whether entries were sent since then.
@@ -76,19 +78,34 @@ impl Session {
         match self.spec.state {
             State::Undefined => true,
             State::Initial => view.newest().is_some(),
-            State::Stored => {
-                let is_tainted =
-                    view.machine().is_some_and(|machine| machine.roster().is_tainted(&self.spec.name.pod));
-                is_tainted && self.best_checkpoint(view).is_some()
-            }
+            State::Stored => self.may_have_wrong_state(view) && self.best_checkpoint(view).is_some(),
             State::Valid => false,
         }
     }
 
+    /// Whether the state on the pod's volume has diverged, or may have.
+    ///
+    /// A replica of an SDK before 0.6.0 continues with a raw subscription after its machine is registered. It then gets the
+    /// tombstones of other streams, and misses the commands that a release has added.
+    fn may_have_wrong_state(&self, view: &View<'_>) -> bool {
+        let Some(machine) = view.machine() else { return false };
+        let (pod, applied) = (&self.spec.name.pod, self.spec.applied);
+        let registration = machine.record.registration;
+        let may_be_from_subscription = registration.is_adopted
+            && self.spec.may_save
+            && applied > registration.index
+            && !machine.roster().has_followed(pod);
+        let may_have_deletion = view.history.deletions.last > registration.index || applied > view.last_index;
+        let may_differ = (registration.has_changed || may_have_deletion) && !machine.input().is_whole_log();
+        machine.roster().is_tainted(pod) || may_be_from_subscription && may_differ
+    }
+
     /// The newest checkpoint from which the log can continue, among those that the replica has not failed on.
     fn best_checkpoint(&self, view: &View<'_>) -> Option<Checkpoint> {
+        let Starting { unreadable, unfetched, .. } = &self.starting;
+        let newest_first = view.listed().iter().rev();
         let mut untried =
-            view.listed().iter().rev().filter(|listed| !self.starting.unreadable.contains(listed));
+            newest_first.filter(|listed| !unreadable.contains(listed) && !unfetched.contains(listed));
         untried.find(|listed| !self.has_gap_after(view.valid_through(listed.index), view)).copied()
     }
 
@@ -116,6 +133,7 @@ impl Session {
     ) -> Answer {
         let Some((failure, _)) = report.failure else {
             self.spec.state = State::Valid;
+            self.starting.unfetched.clear();
             (self.starting.restore_time, self.starting.has_applied) = (Some(took), false);
             let origin = view.machine().and_then(|machine| machine.record.origins.get(&checkpoint.index));
             let author = origin.and_then(|origin| origin.author.as_ref());
@@ -124,7 +142,10 @@ impl Session {
             self.note(EventKind::Restored { checkpoint, fingerprint, is_scratch: false });
             return Answer::default();
         };
-        self.starting.unreadable.push(checkpoint);
+        match failure {
+            Failure::Machine(_) => self.starting.unreadable.push(checkpoint),
+            Failure::Transfer => self.starting.unfetched.push(checkpoint),
+        }
         let can_fall_back = matches!(failure, Failure::Transfer | Failure::Machine("restore"));
         let continues = can_fall_back && self.best_checkpoint(view).is_some();
         match failure {
