@@ -51,6 +51,7 @@ pub mod random;
 pub mod real;
 mod reference;
 pub mod replay;
+pub mod replicas;
 mod resolver;
 pub mod run;
 pub mod setup;

@@ -10,6 +10,7 @@ use synod_sim::explain;
 use synod_sim::operation_kinds::EXEMPT;
 use synod_sim::progress::Progress;
 use synod_sim::replay::{read_events, replay, write_events};
+use synod_sim::replicas;
 use synod_sim::run::{Effort, Keep, Outcome, run};
 use synod_sim::setup::Setup;
 use synod_sim::shrink::{Failure, find_shorter_run, shrink};
@@ -77,6 +78,18 @@ enum Command {
         #[arg(long, default_value_t = 1_000)]
         seeds: u64,
     },
+    /// Run the replicas of an application through releases, rollbacks, purges and restores.
+    Replicas {
+        /// Run this many seeds.
+        #[arg(long, default_value_t = 1_000)]
+        seeds: u64,
+        /// The first seed.
+        #[arg(long, default_value_t = 1)]
+        first: u64,
+        /// Run only this seed, and print every event.
+        #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "first"])]
+        trace: Option<u64>,
+    },
 }
 
 #[derive(clap::Args, Debug)]
@@ -115,6 +128,8 @@ pub(crate) fn main() -> anyhow::Result<()> {
         Command::Explain { seed, timeout, events } => explain_seed(seed, timeout, events.as_deref()),
         Command::Replay { file, shrink } => replay_file(&file, shrink),
         Command::Topologies { seeds } => measure_topologies(seeds),
+        Command::Replicas { trace: Some(seed), .. } => trace_replicas(seed),
+        Command::Replicas { seeds, first, trace: None } => sweep_replicas(first, seeds),
     }
 }
 
@@ -302,6 +317,32 @@ fn measure_topologies(seeds: u64) -> anyhow::Result<()> {
         println!("{topology:<12} {seeds:>6} {median_ms:>7} {p99_ms:>6} {max_ms:>6}");
     }
     Ok(())
+}
+
+fn sweep_replicas(first: u64, seeds: u64) -> anyhow::Result<()> {
+    let totals = replicas::Totals::of((first..).take(seeds as usize));
+    for situation in replicas::Situation::ALL {
+        println!("{:<40} {:>10}", situation.name(), totals.situations.get(situation).unwrap_or(&0));
+    }
+    for (seed, violation) in &totals.failed {
+        println!("seed {seed}: {}: {}", violation.property, violation.evidence);
+    }
+    println!("{seeds} seeds, {} violations", totals.failed.len());
+    match totals.failed.first_key_value() {
+        Some((seed, _)) => bail!("seed {seed} failed; see it with: synod-sim replicas --trace {seed}"),
+        None => Ok(()),
+    }
+}
+
+fn trace_replicas(seed: u64) -> anyhow::Result<()> {
+    let plan = replicas::Plan::of(seed);
+    println!("{plan:?}");
+    let outcome = replicas::run(&plan, true);
+    outcome.trace.iter().for_each(|line| println!("{line}"));
+    match outcome.violations.first() {
+        Some(violation) => bail!("{}: {}", violation.property, violation.evidence),
+        None => Ok(()),
+    }
 }
 
 #[cfg(feature = "mutants")]

@@ -6,6 +6,7 @@ mod archive;
 #[path = "../../../../sidecar/paxos/tests/common/mutants.rs"]
 mod mutant_switch;
 mod mutants;
+mod replicas;
 mod scenarios;
 mod seeds;
 mod topologies;

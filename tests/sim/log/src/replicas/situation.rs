@@ -1,0 +1,57 @@
+//! What is counted in the runs. A check proves nothing about a situation that no run has reached.
+
+use crate::kinds::kinds;
+
+kinds! {
+    /// Something that has occurred in a run. A sweep must reach each.
+    #[allow(missing_docs)]
+    Situation {
+        MemberLags = "member_lags",
+        MemberCutOff = "member_cut_off",
+        MemberRestarts = "member_restarts",
+        SilentMemberRemoved = "silent_member_removed",
+        ProposalLost = "proposal_lost",
+        ProposalLate = "proposal_late",
+        ProposalRepeated = "proposal_repeated",
+        StreamBreaks = "stream_breaks",
+        ReportLost = "report_lost",
+        TransferFails = "transfer_fails",
+        PodCrashes = "pod_crashes",
+        PodStalls = "pod_stalls",
+        SnapshotDamaged = "snapshot_damaged",
+        Acknowledged = "command_acknowledged",
+        AdmissionWaited = "admission_waited",
+        AddedTypeUsed = "added_type_used",
+        WideningRechecked = "widening_rechecked",
+        OwnTombstoneApplied = "own_tombstone_applied",
+        RepeatedErasureApplied = "repeated_erasure_applied",
+        ForeignTombstone = "foreign_tombstone",
+        ErasurePurged = "erasure_purged",
+        SkipWithheld = "skipped_entry_withheld",
+        Saved = "checkpoint_saved",
+        OlderCheckpointUsed = "older_checkpoint_used",
+        RestoredWhileRunning = "restored_while_running",
+        Resumed = "resumed_from_position",
+        PositionIgnored = "position_ignored",
+        ReturnedAfterPurge = "returned_after_purge",
+        ReturnedAfterTrim = "returned_after_trim",
+        LogRestored = "log_restored",
+        CheckpointLost = "checkpoint_lost_in_restore",
+        TestedInPlace = "tested_in_place",
+        TestedInScratch = "tested_in_scratch",
+        RolloutCompleted = "rollout_completed",
+        RolledBack = "rolled_back",
+        DigestSchemesMet = "digest_schemes_side_by_side",
+        StatesDiffered = "states_differed",
+        SkipWithoutWitness = "skip_without_witness",
+        StoppedByDigest = "stopped_by_digest",
+        StoppedBySkip = "stopped_by_skip",
+        StoppedByBlock = "stopped_by_block",
+        StoppedByTest = "stopped_by_test",
+        StoppedBeforeCommand = "stopped_before_command",
+        IdleMachinePassed = "idle_machine_passed",
+        RaisedUnderReplicas = "level_raised_under_replicas",
+        OldSdkOverlapped = "old_sdk_overlapped",
+        PlainSaveRefused = "plain_save_refused",
+    }
+}

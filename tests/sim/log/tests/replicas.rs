@@ -1,0 +1,95 @@
+//! The replicas of an application: fixed ranges of seeds, and the faults of 0.5.0 that the checks must be able to find.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+use synod_log::Settings;
+use synod_sim::replicas::checks::{NO_COMMAND_MISSING, ONLY_OWN_ENTRIES, SAME_INPUT, SAME_STATE};
+use synod_sim::replicas::{Commands, Episode, Plan, Sdk, Totals, run};
+
+fn sweep(seeds: RangeInclusive<u64>) {
+    let totals = Totals::of(seeds);
+    println!("{:#?}", totals.situations);
+    if let Some((seed, violation)) = totals.failed.first_key_value() {
+        panic!(
+            "seed {seed}: {}: {}\nsee it with: synod-sim replicas --trace {seed}",
+            violation.property, violation.evidence
+        );
+    }
+    assert!(totals.unreached().is_empty(), "never reached: {:?}", totals.unreached());
+}
+
+#[test]
+fn first_300_seeds_pass() {
+    sweep(1..=300);
+}
+
+#[test]
+#[ignore = "suite: simulation"]
+fn first_4000_seeds_pass() {
+    sweep(1..=4_000);
+}
+
+#[test]
+fn a_run_is_a_function_of_its_seed() {
+    let trace = |seed| run(&Plan::of(seed), true).trace;
+    assert!(trace(1) == trace(1) && trace(1) != trace(2));
+}
+
+/// An application with default settings beside three members, in a log without faults.
+fn ordinary_application(episode: Episode) -> Plan {
+    Plan {
+        seed: 0,
+        format_level: Settings::MACHINES_LEVEL,
+        sdk: Sdk::Instructed,
+        commands: Commands::Types,
+        has_digest: false,
+        stores_position: false,
+        has_stable_snapshots: false,
+        local_pods: 3,
+        remote_pods: 0,
+        has_reader: false,
+        checkpoint_every: 20,
+        retention: None,
+        truncates_streams: false,
+        has_foreign_streams: false,
+        faults: 0,
+        episodes: vec![episode],
+    }
+}
+
+/// The properties that some seed violates under these conditions.
+fn violated(plan: &Plan) -> BTreeSet<&'static str> {
+    let violations = (1..=20).flat_map(|seed| run(&Plan { seed, ..plan.clone() }, false).violations);
+    violations.map(|violation| violation.property).collect()
+}
+
+/// Requires that the SDKs and the format level of 0.5.0 violate the property, and that the present ones violate none.
+fn assert_only_earlier_version_violates(property: &str, plan: &Plan) {
+    let earlier = Plan { format_level: Settings::MACHINES_LEVEL - 1, sdk: Sdk::Subscribing, ..plan.clone() };
+    let found = violated(&earlier);
+    assert!(found.contains(property), "only {found:?} were found");
+    assert_eq!(violated(plan), BTreeSet::new());
+}
+
+#[test]
+fn foreign_tombstones_reach_apply_only_in_an_unregistered_machine() {
+    let plan = Plan { has_foreign_streams: true, ..ordinary_application(Episode::Traffic) };
+    assert_only_earlier_version_violates(ONLY_OWN_ENTRIES, &plan);
+}
+
+#[test]
+fn a_purged_tombstone_splits_only_unregistered_replicas() {
+    let plan =
+        Plan { has_foreign_streams: true, stores_position: true, ..ordinary_application(Episode::Absence) };
+    assert_only_earlier_version_violates(SAME_INPUT, &plan);
+}
+
+#[test]
+fn a_new_type_is_lost_in_a_rollout_only_by_unregistered_replicas() {
+    assert_only_earlier_version_violates(NO_COMMAND_MISSING, &ordinary_application(Episode::AddedType));
+}
+
+#[test]
+fn a_skipped_command_splits_only_unregistered_replicas() {
+    assert_only_earlier_version_violates(SAME_STATE, &ordinary_application(Episode::AddedOperation));
+}
