@@ -134,7 +134,7 @@ async fn list_shows_why_a_release_has_stopped_and_update_accepts_it() {
 
     run(member, &["update", "bank", "--clear-stops"]);
     wait_for_states(member, &["v1 agreed", "v1 agreed"]).await;
-    let blocked = start_bank(third, "bank", "v2").await.err().expect("the release stays blocked");
+    let blocked = start_bank(third, "bank", "v2").await.expect_err("the release stays blocked");
     assert!(blocked.to_string().contains("--accept-release v2"), "{blocked}");
 
     assert_fails(member, &["update", "bank", "--accept-release", "v3"], 1, "no release \"v3\"");
