@@ -1,6 +1,5 @@
 //! Saving, fetching, listing and deleting checkpoints.
 
-use super::machines::parse_ticket;
 use super::permits::Permit;
 use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
@@ -8,8 +7,9 @@ use super::{RequestContext, ResponseStream, Service};
 use bytes::Bytes;
 use futures::StreamExt;
 use std::time::Duration;
+use synod_log::machines::Ticket;
 use synod_log::value::{CheckpointOperation, Operation};
-use synod_log::{Digest, Index, Settings, names};
+use synod_log::{Digest, Index, Settings, encoding, names};
 use synod_member::failure::{self, Result, invalid};
 use synod_member::maintenance::checkpoints::{Error, SaveTarget, Upload, from_proto, to_proto};
 use synod_proto::v1::{
@@ -184,6 +184,16 @@ pub(crate) fn parse_digest(bytes: &[u8]) -> Result<Option<Digest>> {
         Err(_) if bytes.is_empty() => Ok(None),
         Err(_) => Err(invalid("a digest is a SHA-256: 32 bytes")),
     }
+}
+
+/// The ticket of a save; `None` if the client gave none.
+fn parse_ticket(bytes: Bytes) -> Result<Option<Ticket>> {
+    if bytes.is_empty() {
+        return Ok(None);
+    }
+    let ticket: Option<Ticket> = encoding::decode(bytes).ok();
+    let ticket = ticket.filter(|ticket| ticket.author.validate().is_ok());
+    ticket.map(Some).ok_or_else(|| invalid("`ticket` must be the one from the instruction to save"))
 }
 
 /// The error for a client that sends no further chunk.

@@ -3,7 +3,6 @@
 use crate::service::RequestContext;
 use crate::service::checkpoints::parse_digest;
 use crate::service::read::selection::Selection;
-use bytes::Bytes;
 use synod_log::machines::hosting::{Failure as Fault, Instruction, Method, Report, Spec, State, Status};
 use synod_log::machines::{Cause, ReplicaName, Stop, Ticket};
 use synod_log::query::Query;
@@ -72,16 +71,6 @@ pub(super) fn report(request: &ReportReplicaRequest) -> Result<Report> {
         of_checkpoint: parse_digest(&request.checkpoint_fingerprint)?,
         failure: fault.map(|fault| (fault, Index(request.failed_at))),
     })
-}
-
-/// The ticket of a save; `None` if the client gave none.
-pub(crate) fn parse_ticket(bytes: Bytes) -> Result<Option<Ticket>> {
-    if bytes.is_empty() {
-        return Ok(None);
-    }
-    let ticket: Option<Ticket> = encoding::decode(bytes).ok();
-    let ticket = ticket.filter(|ticket| ticket.author.validate().is_ok());
-    ticket.map(Some).ok_or_else(|| invalid("`ticket` must be the one from the instruction to save"))
 }
 
 pub(super) fn instruction(

@@ -20,7 +20,6 @@ mod stored_position;
 
 pub(super) use hosts::Hosts;
 pub(crate) use listing::describe_all;
-pub(super) use messages::parse_ticket;
 
 use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
@@ -103,12 +102,12 @@ impl Service {
     }
 
     async fn wait_for_skip_verdict(&self, session: &Session, index: Index, deadline: Instant) -> Result<()> {
-        let patience = deadline.min(Instant::now() + SKIP_VERDICT_TIMEOUT);
+        let give_up_at = deadline.min(Instant::now() + SKIP_VERDICT_TIMEOUT);
         let mut machines = session.handle().machines();
         session.with_view(|host, key, view| host.note_skip(key, index, view));
         loop {
             machines.mark_unchanged();
-            let is_impatient = Instant::now() >= patience;
+            let is_impatient = Instant::now() >= give_up_at;
             let verdict =
                 session.with_view(|host, key, view| host.skip_verdict(key, index, is_impatient, view));
             self.machines.wake_coordinator();
@@ -116,7 +115,7 @@ impl Service {
                 session.wake();
                 return verdict.map_err(|stop| messages::stopped(&stop).into());
             }
-            if let Ok(Err(_)) = timeout_at(patience, machines.changed()).await {
+            if let Ok(Err(_)) = timeout_at(give_up_at, machines.changed()).await {
                 return Err(failure::stopping().into());
             }
         }
