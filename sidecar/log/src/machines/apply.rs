@@ -1,8 +1,10 @@
 //! What every member does with a chosen operation on a machine.
 
-use super::command::{Change, Event, EventKind, MachineAction, MachineError, Ticket};
-use super::comparison::{Comparisons, Divergence, Fingerprint, note_different_digests, note_equal_digests};
+use super::command::{Change, Event, EventKind, MachineAction, Ticket};
+use super::comparison::{Comparisons, Divergence, note_different_digests, note_equal_digests};
+use super::error::MachineError;
 use super::input::{Input, MAX_CATEGORIES, Survey};
+use super::observation::Fingerprint;
 use super::roster::{Cause, ReplicaName, Roster, Standing, Stop};
 use super::{Machine, Machines, Origin, Record, Registration, coverage};
 use crate::appends::ConflictWindow;
@@ -18,6 +20,9 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+
+/// The number of releases whose digests of one checkpoint are remembered.
+const MAX_READERS: usize = 4;
 
 /// What an operation may read of the rest of the state.
 pub(crate) struct Log<'a> {
@@ -103,7 +108,7 @@ impl Machines {
         if let Some((author, fingerprint, time)) = source {
             origins.insert(
                 index,
-                Origin { author: Some(author), time: Some(time), fingerprint, was_restored: false },
+                Origin { author: Some(author), time: Some(time), fingerprint, ..Origin::default() },
             );
         }
         let newest_first = listed.iter().rev().map(|checkpoint| checkpoint.index);
@@ -200,7 +205,8 @@ impl Machine {
             record.input.follow_category(category, after, log.context.last_index);
         }
         if self.last_input == through {
-            self.last_input = survey.last_match.min(through);
+            // The survey cannot find the commands that were removed, and a replica that lacks them must not pass for idle.
+            self.last_input = survey.last_match.max(log.history.changed_match(&names)).min(through);
         }
         if record.input.has_tombstones() {
             self.last_input = self.last_input.max(log.history.deletions.last);
@@ -318,7 +324,7 @@ impl Record {
                 }
                 self.origins.retain(|index, _| listed.iter().any(|listed| listed.index == *index));
                 if listed.contains(&checkpoint)
-                    && self.agrees_with(&checkpoint, &replica.release, fingerprint)
+                    && self.agrees_with(&checkpoint, &replica, fingerprint)
                     && !is_scratch
                 {
                     self.roster.set_standing(replica.id, Standing::Agreed(checkpoint.index));
@@ -335,15 +341,15 @@ impl Record {
         None
     }
 
-    /// Learns from a restore by `release`, and returns whether the restored state has the checkpoint's fingerprint.
+    /// Learns from a restore, and returns whether another process has got the same fingerprint of the checkpoint's state.
     fn agrees_with(
         &mut self,
         checkpoint: &Checkpoint,
-        release: &str,
+        replica: &ReplicaName,
         fingerprint: Option<Fingerprint>,
     ) -> bool {
-        let unknown = Origin { author: None, time: None, fingerprint: None, was_restored: true };
-        let origin = self.origins.entry(checkpoint.index).or_insert(unknown);
+        let release = replica.release.as_str();
+        let origin = self.origins.entry(checkpoint.index).or_default();
         origin.was_restored = true;
         let author = origin.author.as_ref().map(|author| author.release.as_str());
         if author == Some(release) {
@@ -353,13 +359,24 @@ impl Record {
         if !is_digest {
             return hash == checkpoint.digest;
         }
-        let Some((author, expected)) = author.zip(origin.fingerprint) else { return false };
-        if hash == expected {
-            note_equal_digests(author, release, &mut self.roster);
-        } else {
+        if let Some((author, expected)) = author.zip(origin.fingerprint) {
+            if hash == expected {
+                note_equal_digests(author, release, checkpoint.index, &mut self.roster);
+                return true;
+            }
             note_different_digests(author, release, &mut self.roster);
         }
-        hash == expected
+        // Two releases may share a digest that the author lacks. If one diverges at its first command, nothing else shows that.
+        let equal = origin.readers.iter().filter(|(other, theirs)| other.id != replica.id && *theirs == hash);
+        let mut agrees = false;
+        for (other, _) in equal {
+            note_equal_digests(&other.release, release, checkpoint.index, &mut self.roster);
+            agrees = true;
+        }
+        origin.readers.retain(|(other, _)| other.release != release);
+        origin.readers.push((replica.clone(), hash));
+        origin.readers.drain(..origin.readers.len().saturating_sub(MAX_READERS));
+        agrees
     }
 
     /// A widening that no entry has used lapses when the release that wanted it was rolled back. It stays while no replica runs, since

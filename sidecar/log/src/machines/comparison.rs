@@ -6,54 +6,15 @@
 //! A difference stops a replica only if the digests are known to be comparable. A release may compute its digest in a new way, and an
 //! application's digest may depend on the order of a map, so equality must have been seen once before inequality means anything.
 
+use super::observation::{Fingerprint, Observation};
 use super::roster::{Cause, ReplicaName, Roster, Standing, Stop, Trust};
 use super::skips::Skips;
-use crate::types::{Digest, Index};
+use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
-
-/// Stands for a replica's state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct Fingerprint {
-    /// True if it is made from the machine's digest. Otherwise it is made from a snapshot, and equal states may differ in it.
-    #[n(0)]
-    pub is_digest: bool,
-    /// The SHA-256.
-    #[n(1)]
-    pub hash: Digest,
-}
-
-/// What a replica has answered in a round.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-pub struct Observation {
-    /// Which replica.
-    #[n(0)]
-    pub replica: ReplicaName,
-    /// It has executed the input after this index itself.
-    #[n(1)]
-    pub after: Index,
-    /// It has got this far.
-    #[n(2)]
-    pub through: Index,
-    /// The entries between those two that it has skipped as invalid.
-    #[n(3)]
-    pub skipped: Vec<Index>,
-    /// Of its state at the round's index.
-    #[n(4)]
-    pub fingerprint: Option<Fingerprint>,
-    /// The time that the fingerprint took.
-    #[n(5)]
-    pub took: Duration,
-}
-
-impl Observation {
-    pub(super) fn has_applied(&self, index: Index) -> bool {
-        self.after < index && index <= self.through && !self.skipped.contains(&index)
-    }
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Round {
@@ -89,6 +50,9 @@ struct Reference {
     fingerprint: Fingerprint,
     #[n(2)]
     is_confirmed: bool,
+    /// False if it comes only from a replica that has never agreed with another, whose volume may have had a wrong state.
+    #[n(3)]
+    is_verified: bool,
 }
 
 /// A replica whose state is wrong after an index, and so are the checkpoints that it has saved since.
@@ -214,7 +178,7 @@ fn judge(
     let mut first_with: BTreeMap<Fingerprint, &str> = BTreeMap::new();
     for vote in votes.iter().filter(|vote| vote.fingerprint.is_digest) {
         if let Some(other) = first_with.insert(vote.fingerprint, &vote.replica.release) {
-            note_equal_digests(other, &vote.replica.release, roster);
+            note_equal_digests(other, &vote.replica.release, index, roster);
         }
     }
     let mut by_scheme: BTreeMap<Option<u64>, Vec<Vote<'_>>> = BTreeMap::new();
@@ -232,6 +196,8 @@ fn judge(
                         roster.set_standing(vote.replica.id, Standing::Unverified);
                     }
                 }
+                // To prevail by the age of its release is no agreement.
+                Some(reference) if !reference.is_confirmed && reference.fingerprint == vote.fingerprint => {}
                 Some(reference) => divergences.extend(reference.judge(*vote, index, roster)),
                 None => note_difference(*vote, index, roster),
             }
@@ -254,7 +220,10 @@ fn prevailing(votes: &[Vote<'_>], roster: &Roster) -> Option<Reference> {
         plurality(votes.iter().filter(|vote| age(vote) == oldest)).or_else(|| plurality(votes.iter()))?;
     let agreeing: Vec<&Vote<'_>> = votes.iter().filter(|vote| vote.fingerprint == fingerprint).collect();
     let release = agreeing.iter().min_by_key(|vote| age(vote))?.replica.release.clone();
-    Some(Reference { release, fingerprint, is_confirmed: agreeing.len() > 1 })
+    let is_confirmed = agreeing.len() > 1;
+    let has_agreed = |vote: &&Vote<'_>| matches!(roster.standing(vote.replica.id), Standing::Agreed(_));
+    let is_verified = is_confirmed || agreeing.iter().any(has_agreed);
+    Some(Reference { release, fingerprint, is_confirmed, is_verified })
 }
 
 fn plurality<'a>(votes: impl Iterator<Item = &'a Vote<'a>>) -> Option<Fingerprint> {
@@ -286,9 +255,12 @@ impl Reference {
         }
         // Without a block, the pod would restart, restore a checkpoint and agree, and the rollout would replace the correct pods.
         // But a wrong block may leave no release that can run. The release is not to blame for a state that it has found on a
-        // volume, or for a command that an older one has skipped, so it must have agreed since the last skipped entry.
+        // volume or in a checkpoint, or for a command that an older release has skipped.
         let agreed = if let Standing::Agreed(agreed) = roster.standing(*id) { Some(*agreed) } else { None };
-        if own_age > other_age && agreed.is_some_and(|agreed| agreed >= vote.last_skip) {
+        let has_diverged_itself = agreed.is_some_and(|agreed| agreed < index);
+        let has_matched_since_skip =
+            roster.release(release).is_some_and(|own| own.matched_at >= vote.last_skip);
+        if own_age > other_age && self.is_verified && has_diverged_itself && has_matched_since_skip {
             roster.release_mut(release).blocked_at = Some(index);
         }
         let after = agreed.unwrap_or_default();
@@ -306,7 +278,7 @@ impl Verdict {
         let release = &vote.replica.release;
         let equal = self.references.iter().find(|reference| reference.fingerprint == vote.fingerprint);
         if let Some(equal) = equal.filter(|_| vote.fingerprint.is_digest) {
-            note_equal_digests(&equal.release, release, roster);
+            note_equal_digests(&equal.release, release, self.index, roster);
         }
         let own_scheme = scheme(release, vote.fingerprint, roster);
         let is_comparable =
@@ -324,8 +296,8 @@ fn note_difference(vote: Vote<'_>, index: Index, roster: &mut Roster) {
     }
 }
 
-/// Two processes of these releases have computed the same digest.
-pub(super) fn note_equal_digests(one: &str, other: &str, roster: &mut Roster) {
+/// Two processes of these releases have computed the same digest of the state at `index`.
+pub(super) fn note_equal_digests(one: &str, other: &str, index: Index, roster: &mut Roster) {
     for id in [one, other] {
         let release = roster.release_mut(id);
         if release.trust == Trust::Unknown {
@@ -335,6 +307,9 @@ pub(super) fn note_equal_digests(one: &str, other: &str, roster: &mut Roster) {
     let (older, newer) = by_age(one, other, roster);
     let scheme = roster.release_mut(older).scheme;
     let newer = roster.release_mut(newer);
+    if one != other {
+        newer.matched_at = newer.matched_at.max(index);
+    }
     if scheme >= newer.min_scheme {
         newer.scheme = newer.scheme.min(scheme);
     }

@@ -8,23 +8,26 @@
 //! |---|---|
 //! | `input`, `coverage` | which entries a machine gets, and how its query grows |
 //! | `roster` | the live replicas, their releases, and those that have stopped |
-//! | `comparison`, `skips` | the rounds in which replicas are compared |
-//! | `command`, `apply` | the operations on a record |
+//! | `observation`, `comparison`, `skips` | the rounds in which replicas are compared |
+//! | `command`, `apply`, `error` | the operations on a record |
 //! | [`hosting`] | what a member decides for the replicas that it serves; this is not replicated |
 
 mod apply;
 mod command;
 mod comparison;
 mod coverage;
+mod error;
 pub mod hosting;
 mod input;
+mod observation;
 mod roster;
 mod skips;
 
 pub(crate) use apply::{Discard, Log};
-pub use command::{Change, Event, EventKind, MachineAction, MachineError, MachineOperation, Ticket};
-pub use comparison::{Fingerprint, Observation};
+pub use command::{Change, Event, EventKind, MachineAction, MachineOperation, Ticket};
+pub use error::MachineError;
 pub use input::{Input, Search, Survey};
+pub use observation::{Fingerprint, Observation};
 pub use roster::{Cause, Group, Listed, ReplicaName, Roster, Standing, Stop};
 
 use crate::entry::{Entry, SystemEntryKind};
@@ -93,7 +96,7 @@ struct Registration {
 }
 
 /// Where a checkpoint came from.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 struct Origin {
     /// `None` if a client has saved it without a ticket.
     #[n(0)]
@@ -105,6 +108,9 @@ struct Origin {
     fingerprint: Option<Digest>,
     #[n(3)]
     was_restored: bool,
+    /// The last replicas of different releases that have restored it, and have got another digest than the author's.
+    #[n(4)]
+    readers: Vec<(ReplicaName, Digest)>,
 }
 
 impl Machines {

@@ -226,6 +226,9 @@ pub(super) struct Release {
     /// The index at which it has diverged from an older release.
     #[n(5)]
     pub(super) blocked_at: Option<Index>,
+    /// The last index at which its digest was equal to that of an older release.
+    #[n(6)]
+    pub(super) matched_at: Index,
 }
 
 /// The replicas of a machine.
@@ -259,7 +262,7 @@ impl Roster {
         self.members.get(&member).map_or(&[], Vec::as_slice)
     }
 
-    /// The live replicas that were not told to stop, each with its query.
+    /// The live replicas that have no order to stop, each with its query.
     pub fn running(&self) -> impl Iterator<Item = (&Listed, &Query)> {
         let groups = self.members.values().flatten();
         let all = groups.flat_map(|group| group.replicas.iter().map(|listed| (listed, &group.query)));
@@ -352,6 +355,7 @@ impl Roster {
             trust: Trust::Unknown,
             is_tested: false,
             blocked_at: None,
+            matched_at: Index(0),
         })
     }
 

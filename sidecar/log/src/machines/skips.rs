@@ -4,7 +4,7 @@
 //! entry in the judged range was applied, so a replica that skips it has diverged. A member knows what a replica has applied only
 //! since its stream began, so the range has a gap wherever all streams have ended between two rounds.
 
-use super::comparison::Observation;
+use super::observation::Observation;
 use super::roster::Cause;
 use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};

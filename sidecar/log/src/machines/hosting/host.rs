@@ -4,10 +4,8 @@
 //! lost or repeated, and a member that restarts corrects the record by the same rule.
 
 use super::View;
-use super::comparing::Need;
-use super::liveness::SILENCE;
 use super::protocol::{Answer, Report, Spec, Step};
-use super::session::Session;
+use super::session::{Need, SILENCE, Session};
 use crate::entry::LogEntry;
 use crate::history::Range;
 use crate::machines::{Event, Group, Machine, MachineAction, Search, Stop};
@@ -56,7 +54,7 @@ impl Host {
     /// The session's stream has ended.
     pub fn close(&mut self, key: u32, now: Instant) {
         if let Some(session) = self.sessions.get_mut(&key) {
-            session.liveness.closed_at.get_or_insert(now);
+            session.close(now);
         }
     }
 
@@ -184,10 +182,8 @@ impl Host {
             .verdict
             .as_ref()
             .is_none_or(|verdict| age(&mut self.verdict, verdict.id, view.now) >= pause);
-        let listed = self
-            .sessions
-            .values()
-            .filter(|session| session.liveness.closed_at.is_none() && session.listing(view).is_some());
+        let listed =
+            self.sessions.values().filter(|session| session.is_open() && session.listing(view).is_some());
         let need = listed.filter_map(|session| session.wants_round(view)).max()?;
         let id = comparisons.rounds.saturating_add(1);
         (has_fingerprints || need == Need::Skips).then_some(MachineAction::OpenRound { id, has_fingerprints })

@@ -5,21 +5,13 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `protocol` | what a replica says, and what it is told |
+//! | `protocol` | a replica's reports, and the member's instructions |
 //! | `host` | the sessions together, and what the member proposes for them |
-//! | `session` | the order of a session's decisions, and the delivery of entries |
-//! | `joining` | the registration of a machine, and the widening of its query |
-//! | `starting` | restores, the first checkpoint, and the test of a release |
-//! | `saving`, `comparing`, `liveness` | later checkpoints, rounds and skipped entries, and probes |
+//! | `session` | the decisions for one replica |
 
-mod comparing;
 mod host;
-mod joining;
-mod liveness;
 mod protocol;
-mod saving;
 mod session;
-mod starting;
 
 pub use host::{Host, SilentMembers};
 pub use protocol::{Answer, Failure, Instruction, Method, Report, Spec, State, Status, Step};

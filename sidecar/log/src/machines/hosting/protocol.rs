@@ -1,4 +1,4 @@
-//! What a replica says, and what it is told. `synod/v1/machines.proto` describes the same from the replica's side.
+//! A replica's reports, and the member's instructions. `synod/v1/machines.proto` describes the same from the replica's side.
 
 use crate::checkpoints::Checkpoint;
 use crate::entry::LogEntry;

@@ -1,10 +1,10 @@
 //! When a replica saves a checkpoint, and which replica does.
 
-use super::View;
-use super::protocol::{Instruction, Step};
-use super::session::{Session, Task};
+use super::{Session, Task};
 use crate::checkpoints::Checkpoint;
 use crate::entry::LogEntry;
+use crate::machines::hosting::View;
+use crate::machines::hosting::protocol::{Instruction, Step};
 use crate::machines::{Machine, Ticket};
 use crate::types::{Index, Instant};
 use core::time::Duration;
@@ -78,7 +78,7 @@ impl Saving {
 }
 
 impl Session {
-    pub(super) fn is_saving(&self) -> bool {
+    pub(crate) fn is_saving(&self) -> bool {
         self.pending.values().any(|pending| matches!(pending.task, Task::Save))
     }
 

@@ -4,11 +4,11 @@
 //! first step, and the second step brings those of the earlier ones. Most of that survey is done before the first step, so that the
 //! running replicas of a log whose level was just raised hardly wait.
 
-use super::View;
-use super::protocol::{State, Step};
-use super::session::Session;
+use super::Session;
 use crate::entry::LogEntry;
 use crate::history::Range;
+use crate::machines::hosting::View;
+use crate::machines::hosting::protocol::{State, Step};
 use crate::machines::{Cause, Machine, MachineAction, Search, Survey, coverage};
 use crate::query::Query;
 use crate::types::Index;

@@ -3,10 +3,10 @@
 //! A release with a broken snapshot would save checkpoints that nobody can restore, and retention would then remove the entries
 //! before them. So each release is tested once, before it saves any.
 
-use super::View;
-use super::protocol::{Answer, Failure, Instruction, Method, Report, State, Step};
-use super::session::{Session, Task};
+use super::{Session, Task};
 use crate::checkpoints::Checkpoint;
+use crate::machines::hosting::View;
+use crate::machines::hosting::protocol::{Answer, Failure, Instruction, Method, Report, State, Step};
 use crate::machines::{Cause, EventKind, Fingerprint};
 use crate::types::{Index, Instant};
 use alloc::vec::Vec;
@@ -110,6 +110,10 @@ impl Session {
     }
 
     pub(super) fn restore(&mut self, view: &View<'_>) -> Step {
+        // Retention may have passed the older checkpoint that was to stand in for one whose download has failed.
+        if self.best_checkpoint(view).is_none() {
+            self.starting.unfetched.clear();
+        }
         let Some(checkpoint) = self.best_checkpoint(view) else {
             // A member that has just started may not have applied the checkpoint yet.
             if self.read_point.is_none() {

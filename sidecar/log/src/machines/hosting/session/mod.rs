@@ -1,12 +1,22 @@
 //! One replica's stream: the order of its decisions, and the delivery of its input.
+//!
+//! | file | content |
+//! |---|---|
+//! | `joining` | the registration of a machine, and the widening of its query |
+//! | `starting` | restores, the first checkpoint, and the test of a release |
+//! | `saving`, `comparing`, `liveness` | later checkpoints, rounds and skipped entries, and probes |
+
+mod comparing;
+mod joining;
+mod liveness;
+mod saving;
+mod starting;
+
+pub(super) use comparing::Need;
+pub(super) use liveness::SILENCE;
 
 use super::View;
-use super::comparing::Comparing;
-use super::joining::Joining;
-use super::liveness::Liveness;
 use super::protocol::{Answer, Failure, Instruction, Method, Report, Spec, State, Status, Step};
-use super::saving::Saving;
-use super::starting::Starting;
 use crate::checkpoints::Checkpoint;
 use crate::entry::LogEntry;
 use crate::history::Range;
@@ -17,7 +27,12 @@ use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use comparing::Comparing;
 use core::time::Duration;
+use joining::Joining;
+use liveness::Liveness;
+use saving::Saving;
+use starting::Starting;
 
 /// How long progress over entries that are no input may go unreported.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,7 +67,7 @@ pub(super) struct Session {
     own_input: Input,
     /// All input up to this index was sent.
     pub(super) searched: Index,
-    /// The position that the replica was last told, which is at most `searched`.
+    /// The last position that was sent to the replica, which is at most `searched`.
     pub(super) sent: Index,
     /// There is no input after this index, up to `searched`. The state is therefore the same at all of those.
     pub(super) last_input: Index,
@@ -75,11 +90,11 @@ pub(super) struct Session {
     reviewed: Option<Arc<Record>>,
     needs_admission: bool,
     pub(super) standing: Standing,
-    pub(super) joining: Joining,
-    pub(super) starting: Starting,
-    pub(super) saving: Saving,
-    pub(super) comparing: Comparing,
-    pub(super) liveness: Liveness,
+    joining: Joining,
+    starting: Starting,
+    saving: Saving,
+    comparing: Comparing,
+    liveness: Liveness,
 }
 
 impl Session {

@@ -1,15 +1,15 @@
 //! Whether a replica is live, and whether it keeps up. It answers instructions in order, so an answer also tells its position.
 
-use super::View;
-use super::protocol::{Instruction, Step};
-use super::session::{Pending, Session, Task};
+use super::{Pending, Session, Task};
 use crate::machines::Listed;
+use crate::machines::hosting::View;
+use crate::machines::hosting::protocol::{Instruction, Step};
 use crate::types::{Index, Instant};
 use core::time::Duration;
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// A replica, or a member, that is silent for this long no longer counts as live.
-pub(super) const SILENCE: Duration = Duration::from_secs(15);
+pub(crate) const SILENCE: Duration = Duration::from_secs(15);
 /// The same while it restores or saves, which may block it for as long as the state is large.
 const BUSY_SILENCE: Duration = Duration::from_secs(300);
 /// A replica lags if it lacks entries that are this old.
@@ -30,7 +30,7 @@ pub(super) struct Liveness {
     goal: Option<(Index, Instant)>,
     has_probed_tail: bool,
     /// When its stream ended.
-    pub(super) closed_at: Option<Instant>,
+    closed_at: Option<Instant>,
 }
 
 impl Liveness {
@@ -47,6 +47,14 @@ impl Liveness {
 }
 
 impl Session {
+    pub(crate) fn close(&mut self, now: Instant) {
+        self.liveness.closed_at.get_or_insert(now);
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.liveness.closed_at.is_none()
+    }
+
     pub(super) fn probe(&mut self, view: &View<'_>) -> Option<Step> {
         let has_arrived = self.has_reached_tail() && !self.liveness.has_probed_tail;
         if !has_arrived && view.now.since(self.liveness.asked_at) < PROBE_INTERVAL {
@@ -85,7 +93,7 @@ impl Session {
     }
 
     /// Whether the stream has ended, and no successor is expected.
-    pub(super) fn is_gone(&self, now: Instant) -> bool {
+    pub(crate) fn is_gone(&self, now: Instant) -> bool {
         let Some(closed_for) = self.liveness.closed_at.map(|time| now.since(time)) else { return false };
         // The report of a skipped entry is a request of its own. If it found no session, the replica would continue.
         let has_diverged = self.stop.as_ref().is_some_and(|stop| stop.cause.is_divergence());
@@ -97,7 +105,7 @@ impl Session {
     }
 
     /// What the roster should say of this replica; `None` if it should not list it.
-    pub(super) fn listing(&self, view: &View<'_>) -> Option<Listed> {
+    pub(crate) fn listing(&self, view: &View<'_>) -> Option<Listed> {
         let Liveness { answered_at, position, goal, closed_at, .. } = self.liveness;
         let is_busy = self
             .pending

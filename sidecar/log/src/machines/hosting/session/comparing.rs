@@ -1,10 +1,10 @@
 //! A replica's part in the rounds of comparison, and what follows when it skips an entry as invalid.
 
-use super::View;
-use super::protocol::{Instruction, Method, Report, Step};
-use super::session::{Session, Task};
+use super::{Session, Task};
 use crate::entry::LogEntry;
 use crate::machines::comparison::Comparisons;
+use crate::machines::hosting::View;
+use crate::machines::hosting::protocol::{Instruction, Method, Report, Step};
 use crate::machines::{Cause, EventKind, Fingerprint, Observation, Standing, Stop};
 use crate::types::{Index, Instant};
 use alloc::collections::BTreeSet;
@@ -54,7 +54,7 @@ pub(super) struct DueRound {
 
 /// Why a session wants a round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Need {
+pub(crate) enum Need {
     Fingerprints,
     Skips,
 }
@@ -181,7 +181,7 @@ impl Session {
     }
 
     /// A replica that waits at a skipped entry executes no instruction, so its session answers the round for it.
-    pub(super) fn observe_while_held(&mut self, view: &View<'_>) {
+    pub(crate) fn observe_while_held(&mut self, view: &View<'_>) {
         let open = comparisons(view).and_then(|comparisons| comparisons.open.as_ref());
         if let Some((round, index)) =
             open.filter(|round| round.id > self.comparing.answered).zip(self.comparing.held_at)
@@ -190,7 +190,7 @@ impl Session {
         }
     }
 
-    pub(super) fn wants_round(&self, view: &View<'_>) -> Option<Need> {
+    pub(crate) fn wants_round(&self, view: &View<'_>) -> Option<Need> {
         let skips = &comparisons(view).filter(|_| self.spec.may_save)?.skips;
         if self.comparing.held_at.is_some_and(|index| !skips.is_judged(index)) {
             return Some(Need::Skips);
@@ -239,7 +239,7 @@ impl Session {
     }
 
     /// The replica has rejected an entry, and waits until [`Session::skip_verdict`] has an outcome.
-    pub(super) fn note_skip(&mut self, index: Index, view: &View<'_>) {
+    pub(crate) fn note_skip(&mut self, index: Index, view: &View<'_>) {
         self.note_answer(None, view);
         self.comparing.add_skip(index);
         let is_rare = self.comparing.last_hold.is_none_or(|time| view.now.since(time) >= SKIP_INTERVAL);
@@ -250,7 +250,7 @@ impl Session {
     }
 
     /// Whether the replica may continue after a skipped entry; `None` while that is open.
-    pub(super) fn skip_verdict(
+    pub(crate) fn skip_verdict(
         &mut self,
         index: Index,
         is_impatient: bool,
