@@ -3,7 +3,7 @@
 //! Like a dispenser of tickets, it counts everything that `apply` gets. A surplus tombstone therefore changes its state as much as
 //! a missing command does.
 
-use super::plan::Commands;
+use super::plan::{Commands, Sdk};
 use crate::random::Random;
 use synod_log::query::{Query, QueryItem};
 use synod_log::value::Entry;
@@ -14,15 +14,6 @@ use xxhash_rust::xxh3::xxh3_128;
 pub(super) const OWN_CATEGORY: &str = "account";
 /// The operation of a command that every release rejects as invalid.
 const MALFORMED: u8 = u8::MAX;
-
-/// Which SDK a release is built with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sdk {
-    /// That of 0.5.0, which follows a raw subscription and saves checkpoints by itself.
-    Subscribing,
-    /// One that executes the member's instructions.
-    Instructed,
-}
 
 /// A bug in a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,19 +1,20 @@
 //! What a user expects of the replicas. The checks use what was appended and applied, and not the log's record of the machine,
 //! except to learn from which index that record counts.
 
-use super::application::{Ledger, OWN_CATEGORY, Release, Sdk, is_command};
+use super::application::{Flaw, OWN_CATEGORY, Release, is_command};
 use super::environment::Environment;
+use super::evidence::Evidence;
 use super::log::NAME;
-use super::plan::{Commands, Episode};
+use super::plan::{Commands, Episode, Sdk};
 use super::replica::Replica;
 use super::situation::Situation;
 use crate::violation::Violation;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_log::machines::{Cause, Standing};
 use synod_log::query::{category_of, erased_digests};
-use synod_log::value::{Entry, SystemEntryKind};
-use synod_log::{Digest, Index, Instant, Settings};
+use synod_log::value::Entry;
+use synod_log::{Index, Settings};
 
 /// `apply` gets only commands, and the deletions in the categories that commands have used.
 pub const ONLY_OWN_ENTRIES: &str = "apply gets nothing that cannot concern its commands";
@@ -34,79 +35,11 @@ pub const DETECTION_TIME: Duration = Duration::from_secs(42);
 /// After this time without a fault, the log knows of every replica that is ready.
 const LISTING_TIME: Duration = Duration::from_secs(4);
 
-#[derive(Debug, Default)]
-pub(super) struct Checks {
-    /// The first violation of each property, in the order of their occurrence.
-    pub(super) violations: Vec<Violation>,
-    pub(super) situations: BTreeMap<Situation, u64>,
-    /// The entries that the first replica to reach them has got, and how far that list is complete.
-    input: Vec<Index>,
-    input_through: Index,
-    /// The acknowledged commands, and the deletions of their streams.
-    pub(super) required: BTreeSet<Index>,
-    /// The first acknowledged command in each stream.
-    pub(super) streams: BTreeMap<String, Index>,
-    /// The erasures among `required` that are not purged yet.
-    pub(super) erasures: BTreeSet<Index>,
-    /// The entries that some `apply` has accepted, and those that some `apply` has rejected.
-    accepted: BTreeSet<Index>,
-    rejected: BTreeSet<Index>,
-    /// Whether a correct release has restored a state that is wrong. Nobody can then tell which replicas are right.
-    has_inherited_flaw: bool,
-    broken_snapshots: BTreeSet<Digest>,
-    /// Since when the replicas with these ids have differed.
-    differences: BTreeMap<(u64, u64), Instant>,
-}
-
-impl Checks {
-    pub(super) fn note_upload(&mut self, release: &Release, digest: Digest) {
-        if release.breaks_snapshots() {
-            self.broken_snapshots.insert(digest);
-        }
-    }
-
-    pub(super) fn note_restore(&mut self, replica: &Replica) {
-        let is_wrong = replica.ledger.as_ref().is_some_and(|ledger| self.is_wrong(ledger));
-        self.has_inherited_flaw |= is_wrong && !replica.release.changes_commands();
-    }
-
-    /// Whether a bug has affected the state, or it lacks a command that another replica has applied.
-    fn is_wrong(&self, ledger: &Ledger) -> bool {
-        ledger.is_flawed || self.has_skipped_a_command(ledger)
-    }
-
-    fn has_skipped_a_command(&self, ledger: &Ledger) -> bool {
-        ledger.included.iter().any(|included| included.was_skipped && self.accepted.contains(&included.index))
-    }
-
-    /// Forgets what a restore has undone.
-    pub(super) fn truncate(&mut self, last: Index) {
-        self.input.retain(|index| *index <= last);
-        self.input_through = self.input_through.min(last);
-        self.streams.retain(|_, first| *first <= last);
-        for indexes in [&mut self.required, &mut self.erasures, &mut self.accepted, &mut self.rejected] {
-            indexes.retain(|index| *index <= last);
-        }
-    }
-
-    /// Takes note of a deletion that the machine must get if it has commands in `stream`.
-    pub(super) fn note_deletion(&mut self, stream: &str, kind: SystemEntryKind, index: Index) {
-        if self.streams.contains_key(stream) {
-            self.required.insert(index);
-            self.erasures.extend((kind == SystemEntryKind::Erase).then_some(index));
-        }
-    }
-
-    pub(super) fn has_differences(&self) -> bool {
-        !self.differences.is_empty()
-    }
-}
-
 impl Environment {
     pub(super) fn violate(&mut self, property: &'static str, evidence: String) {
-        if self.checks.violations.iter().all(|earlier| earlier.property != property) {
+        if self.evidence.violations.iter().all(|earlier| earlier.property != property) {
             self.note(|| format!("VIOLATION: {property}: {evidence}"));
-            self.checks
+            self.evidence
                 .violations
                 .push(Violation { property, evidence: format!("{:?}: {evidence}", self.now) });
         }
@@ -118,7 +51,7 @@ impl Environment {
     }
 
     pub(super) fn check_apply(&mut self, replica: &Replica, index: Index, entry: &Entry, is_valid: bool) {
-        if is_valid { &mut self.checks.accepted } else { &mut self.checks.rejected }.insert(index);
+        if is_valid { &mut self.evidence.accepted } else { &mut self.evidence.rejected }.insert(index);
         if is_command(entry) || self.plan.commands == Commands::WholeLog {
             return;
         }
@@ -149,7 +82,7 @@ impl Environment {
 
     pub(super) fn check_input(&mut self, replica: &Replica) {
         let Some(ledger) = replica.visible().filter(|_| !self.is_beyond_help(replica)) else { return };
-        let Checks { input, input_through, .. } = &mut self.checks;
+        let Evidence { input, input_through, .. } = &mut self.evidence;
         let common = replica.applied.min(*input_through);
         let (own, others) =
             (ledger.through(common), &input[..input.partition_point(|index| *index <= common)]);
@@ -171,10 +104,10 @@ impl Environment {
             return;
         }
         self.count(Situation::Acknowledged);
-        self.checks.required.insert(index);
+        self.evidence.required.insert(index);
         let Some((_, command)) = self.log.entries_after(index.previous()).next() else { return };
         for stream in command.tags() {
-            self.checks.streams.entry(stream.into()).or_insert(index);
+            self.evidence.streams.entry(stream.into()).or_insert(index);
         }
         if command.event_type() != Some("command0") {
             self.count(Situation::AddedTypeUsed);
@@ -185,7 +118,7 @@ impl Environment {
     pub(super) fn check_all(&mut self, replicas: &[&Replica]) {
         for replica in replicas {
             let Some(ledger) = replica.visible().filter(|_| !self.is_beyond_help(replica)) else { continue };
-            let mut required = self.checks.required.range(..=replica.applied);
+            let mut required = self.evidence.required.range(..=replica.applied);
             if let Some(index) = required.find(|index| ledger.get(**index).is_none()) {
                 self.violate(NO_COMMAND_MISSING, format!("{} lacks {index}", replica.describe()));
             }
@@ -199,7 +132,7 @@ impl Environment {
         let compared =
             replicas.iter().filter(|replica| replica.place.may_save && !self.is_beyond_help(replica));
         let running = Vec::from_iter(compared.filter_map(|replica| Some((*replica, replica.visible()?))));
-        let earlier = std::mem::take(&mut self.checks.differences);
+        let earlier = std::mem::take(&mut self.evidence.differences);
         for (position, (one, ones)) in running.iter().enumerate() {
             for (other, others) in &running[..position] {
                 if one.release.digest_scheme != other.release.digest_scheme {
@@ -218,13 +151,26 @@ impl Environment {
                 }
                 self.count(Situation::StatesDiffered);
                 let since = earlier.get(&(one.id, other.id)).copied().unwrap_or(self.now);
-                self.checks.differences.insert((one.id, other.id), since);
-                if self.now.since(since.max(self.disturbed_until)) >= DETECTION_TIME {
+                self.evidence.differences.insert((one.id, other.id), since);
+                if self.now.since(since.max(self.disturbed_until)) < DETECTION_TIME {
+                    continue;
+                }
+                if self.was_never_comparable(one) || self.was_never_comparable(other) {
+                    self.count(Situation::NeverComparable);
+                } else {
                     let (one, other) = (one.describe(), other.describe());
                     self.violate(SAME_STATE, format!("{one} and {other} differ since {since:?}: {first:?}"));
                 }
             }
         }
+    }
+
+    /// Until a release has saved a checkpoint with its new digest, a successor that diverges at once looks like one more change of
+    /// the digest. The log lists such a replica as unverified.
+    fn was_never_comparable(&self, replica: &Replica) -> bool {
+        let standing = self.log.machine().map(|machine| machine.roster().standing(replica.id));
+        let Release { flaw, digest_scheme, .. } = replica.release;
+        flaw == Some(Flaw::ChangedApply) && digest_scheme > 0 && standing == Some(&Standing::Unverified)
     }
 
     /// Whether the log can learn that only one of two replicas has skipped an entry. Without comparable digests, that needs a
@@ -234,24 +180,26 @@ impl Environment {
         has_digests || one.watched_after.max(other.watched_after) < index
     }
 
-    /// If the evidence does not show which of two replicas of one release is wrong, the log stops none, and raises an alert.
+    /// If the evidence does not show which of two replicas of one release is wrong, the log stops none. It raises an alert, or if
+    /// their digests were never equal to any other, lists both as unverified.
     fn is_reported_tie(&self, one: &Replica, other: &Replica) -> bool {
-        let differs = |replica: &Replica| {
-            self.log
-                .machine()
-                .is_some_and(|machine| matches!(machine.roster().standing(replica.id), Standing::Differs(_)))
-        };
-        one.release == other.release && (differs(one) || differs(other))
+        let Some(machine) = self.log.machine().filter(|_| one.release == other.release) else { return false };
+        match (machine.roster().standing(one.id), machine.roster().standing(other.id)) {
+            (Standing::Differs(_), _) | (_, Standing::Differs(_)) => true,
+            (Standing::Unverified, Standing::Unverified) => self.plan.has_digest,
+            _ => false,
+        }
     }
 
     fn check_checkpoints(&mut self) {
         let mut listed = self.log.listed().iter();
-        if let Some(broken) = listed.find(|listed| self.checks.broken_snapshots.contains(&listed.digest)) {
+        if let Some(broken) = listed.find(|listed| self.evidence.broken_snapshots.contains(&listed.digest)) {
             self.violate(NO_BROKEN_CHECKPOINT, format!("{broken:?}"));
         }
         let purged = self.log.state.history().manifest.purged_through;
-        while let Some(erasure) = self.checks.erasures.first().copied().filter(|erasure| *erasure <= purged) {
-            self.checks.erasures.remove(&erasure);
+        while let Some(erasure) = self.evidence.erasures.first().copied().filter(|erasure| *erasure <= purged)
+        {
+            self.evidence.erasures.remove(&erasure);
             if self.log.state.settings().format_level < Settings::MACHINES_LEVEL {
                 continue;
             }
@@ -278,8 +226,8 @@ impl Environment {
 
     pub(super) fn check_stop(&mut self, replica: &Replica, cause: &Cause, index: Index) {
         let Replica { release, ledger, .. } = replica;
-        let Checks { accepted, rejected, required, has_inherited_flaw, .. } = &self.checks;
-        let is_wrong = ledger.as_ref().is_some_and(|ledger| self.checks.is_wrong(ledger));
+        let Evidence { accepted, rejected, required, has_inherited_flaw, .. } = &self.evidence;
+        let is_wrong = ledger.as_ref().is_some_and(|ledger| self.evidence.is_wrong(ledger));
         let is_recent_fault = self.now.since(self.disturbed_until) < Duration::from_secs(10);
         let (situation, is_justified) = match cause {
             Cause::Digest => {

@@ -1,6 +1,6 @@
 //! What all members and pods of a run share: the time, the log, the way of a proposal to it, and the checks.
 
-use super::checks::Checks;
+use super::evidence::Evidence;
 use super::log::Log;
 use super::plan::Plan;
 use super::situation::Situation;
@@ -40,7 +40,7 @@ pub(super) struct Environment {
     pub(super) now: Instant,
     pub(super) random: Random,
     pub(super) log: Log,
-    pub(super) checks: Checks,
+    pub(super) evidence: Evidence,
     pub(super) has_faults: bool,
     /// When the last fault ends or has ended.
     pub(super) disturbed_until: Instant,
@@ -58,7 +58,7 @@ impl Environment {
             now: Instant(0),
             random: Random::new(plan.seed),
             log: Log::new(plan),
-            checks: Checks::default(),
+            evidence: Evidence::default(),
             has_faults: false,
             disturbed_until: Instant(0),
             trace: keeps_trace.then(Vec::new),
@@ -75,7 +75,7 @@ impl Environment {
     }
 
     pub(super) fn count(&mut self, situation: Situation) {
-        *self.checks.situations.entry(situation).or_default() += 1;
+        *self.evidence.situations.entry(situation).or_default() += 1;
     }
 
     pub(super) fn next_id(&mut self) -> u64 {

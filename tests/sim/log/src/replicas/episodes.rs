@@ -1,9 +1,9 @@
 //! What administrators and Kubernetes do to an application in each [`Episode`].
 
-use super::application::{Flaw, Release, Sdk, is_command};
+use super::application::{Flaw, Release, is_command};
 use super::checks::{DETECTION_TIME, IDLE, PROGRESS};
 use super::log::NAME;
-use super::plan::{Commands, Episode};
+use super::plan::{Commands, Episode, Sdk};
 use super::replica::CHECKPOINT_INTERVAL;
 use super::situation::Situation;
 use super::world::{Pod, World};
@@ -105,7 +105,7 @@ impl Director<'_> {
     /// Waits until the replicas that differ have been stopped, or should have been.
     fn await_agreement(&mut self) {
         self.world.run_for(seconds(1));
-        self.world.run_until(DETECTION_TIME + seconds(3), |world| !world.env.checks.has_differences());
+        self.world.run_until(DETECTION_TIME + seconds(3), |world| !world.env.evidence.has_differences());
     }
 
     /// Ends the faults, and requires that every pod becomes ready. Returns false if the run cannot continue.
@@ -210,7 +210,7 @@ impl Director<'_> {
             _ => Flaw::UnreadableSnapshot,
         };
         // A snapshot of the empty state has nothing to lose, and a lone replica has nobody to differ from.
-        self.world.run_until(PROGRESS_TIMEOUT, |world| world.env.checks.required.len() > 1);
+        self.world.run_until(PROGRESS_TIMEOUT, |world| world.env.evidence.required.len() > 1);
         if writers == 1 && episode == Episode::ChangedApply {
             return;
         }
@@ -318,7 +318,7 @@ impl Director<'_> {
         env.note(|| format!("the log is restored to {}", backup.last_index()));
         env.count(Situation::LogRestored);
         env.drop_proposals();
-        env.checks.truncate(backup.last_index());
+        env.evidence.truncate(backup.last_index());
         env.log.restore(&backup, corrections);
         for stream in erased {
             self.world.delete(&stream, &digest_tag(name_digest(stream.as_bytes())), SystemEntryKind::Erase);

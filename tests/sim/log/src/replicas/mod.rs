@@ -10,25 +10,23 @@
 //! | `plan`, `episodes` | what a seed selects, and what administrators do |
 //! | `world`, `environment`, `log` | the clock, faults, proposals, and the chosen log |
 //! | `member` | the service that executes a host's steps |
-//! | `replica`, `instructed`, `subscribing` | a process, with the present SDK or that of 0.5.0 |
+//! | `replica` | a process, with the present SDK or that of 0.5.0 |
 //! | `application` | releases, commands and the state |
-//! | `checks`, `situation` | what must hold, and what must have occurred |
+//! | `checks`, `evidence`, `situation` | what must hold, and what must have occurred |
 
 mod application;
 pub mod checks;
 mod environment;
 mod episodes;
-mod instructed;
+mod evidence;
 mod log;
 mod member;
 mod plan;
 mod replica;
 mod situation;
-mod subscribing;
 mod world;
 
-pub use application::Sdk;
-pub use plan::{Commands, Episode, Plan};
+pub use plan::{Commands, Episode, Plan, Sdk};
 pub use situation::Situation;
 
 use crate::panics::SilentPanics;
@@ -52,7 +50,7 @@ pub fn run(plan: &Plan, keeps_trace: bool) -> Outcome {
     let _silent = SilentPanics::begin();
     let mut world = world::World::new(plan, keeps_trace);
     let panic = catch_unwind(AssertUnwindSafe(|| episodes::Director::play(&mut world))).err();
-    let checks::Checks { mut violations, situations, .. } = world.env.checks;
+    let evidence::Evidence { mut violations, situations, .. } = world.env.evidence;
     violations.extend(panic.map(|panic| from_failed_assertion(&*panic)));
     Outcome { violations, situations, trace: world.env.trace.unwrap_or_default() }
 }
@@ -80,9 +78,11 @@ impl Totals {
         totals
     }
 
-    /// The names of the situations that no run has reached.
+    /// The names of the situations that no run has reached, without those in which a difference goes unnoticed.
     pub fn unreached(&self) -> Vec<&'static str> {
-        let unreached = Situation::ALL.iter().filter(|situation| !self.situations.contains_key(situation));
+        let unwanted = [Situation::SkipWithoutWitness, Situation::NeverComparable];
+        let wanted = Situation::ALL.iter().filter(|situation| !unwanted.contains(situation));
+        let unreached = wanted.filter(|situation| !self.situations.contains_key(situation));
         unreached.map(|situation| situation.name()).collect()
     }
 }

@@ -1,8 +1,16 @@
 //! What a seed selects: the kind of application, its log, and what happens to them.
 
-use super::application::Sdk;
 use crate::random::Random;
 use synod_log::Settings;
+
+/// Which SDK a release is built with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sdk {
+    /// That of 0.5.0, which follows a raw subscription and saves checkpoints by itself.
+    Subscribing,
+    /// One that executes the member's instructions.
+    Instructed,
+}
 
 /// Which entries are the machine's commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 use crate::kinds::kinds;
 
 kinds! {
-    /// Something that has occurred in a run. A sweep must reach each.
+    /// Something that has occurred in a run.
     #[allow(missing_docs)]
     Situation {
         MemberLags = "member_lags",
@@ -44,6 +44,7 @@ kinds! {
         DigestSchemesMet = "digest_schemes_side_by_side",
         StatesDiffered = "states_differed",
         SkipWithoutWitness = "skip_without_witness",
+        NeverComparable = "never_comparable",
         StoppedByDigest = "stopped_by_digest",
         StoppedBySkip = "stopped_by_skip",
         StoppedByBlock = "stopped_by_block",

@@ -1,9 +1,9 @@
 //! The members and pods of a run, and what happens to them in each tick of its clock.
 
-use super::application::{Ledger, OWN_CATEGORY, Release, Sdk, stream};
+use super::application::{Ledger, OWN_CATEGORY, Release, stream};
 use super::environment::Environment;
 use super::member::{Member, on_machine};
-use super::plan::{Commands, Plan};
+use super::plan::{Commands, Plan, Sdk};
 use super::replica::{Place, Replica};
 use super::situation::Situation;
 use std::collections::BTreeSet;
@@ -133,7 +133,7 @@ impl World {
         self.env.log.administer(Operation::Append(Append::of([tombstone])));
         let index = self.env.log.last_index();
         self.env.note(|| format!("log: {kind:?} {tag} at {index}"));
-        self.env.checks.note_deletion(stream, kind, index);
+        self.env.evidence.note_deletion(stream, kind, index);
     }
 
     fn step_pod(&mut self, number: usize) {

@@ -1,11 +1,11 @@
 //! What an SDK does with the member's instructions (proto/proto/synod/v1/machines.proto).
 
-use super::application::Ledger;
-use super::environment::Environment;
-use super::log::NAME;
-use super::member::{Member, Message};
-use super::replica::{CHECKPOINT_INTERVAL, Replica};
-use super::situation::Situation;
+use super::{CHECKPOINT_INTERVAL, Replica};
+use crate::replicas::application::Ledger;
+use crate::replicas::environment::Environment;
+use crate::replicas::log::NAME;
+use crate::replicas::member::{Member, Message};
+use crate::replicas::situation::Situation;
 use std::collections::VecDeque;
 use std::time::Duration;
 use synod_log::machines::hosting::{Answer, Failure, Instruction, Method, Report, Spec, State, Status};
@@ -106,7 +106,7 @@ impl Replica {
     }
 
     /// Ends the stream. The instructions that were not executed are lost.
-    pub(super) fn disconnect(&mut self, member: &mut Member, env: &mut Environment) {
+    pub(crate) fn disconnect(&mut self, member: &mut Member, env: &mut Environment) {
         if let Some(key) = self.follower.stream.take() {
             member.close(key, env.now);
         }

@@ -1,9 +1,9 @@
 //! A replica of the SDKs of 0.5.0, which the log does not know: it follows a raw subscription, and saves without a ticket.
 
-use super::environment::Environment;
-use super::log::{Applied, NAME};
-use super::member::Member;
-use super::replica::{CHECKPOINT_INTERVAL, Replica};
+use super::{CHECKPOINT_INTERVAL, Replica};
+use crate::replicas::environment::Environment;
+use crate::replicas::log::{Applied, NAME};
+use crate::replicas::member::Member;
 use crate::terms::HASHER;
 use synod_log::history::Range;
 use synod_log::machines::Cause;

@@ -1,13 +1,17 @@
 //! A process of the application: its state, its proposals, and the upload of its checkpoints. Both SDKs have these.
 
-use super::application::{Ledger, Release, Sdk, hash};
+mod follower;
+mod subscriber;
+
+use super::application::{Ledger, Release, hash};
 use super::environment::{Call, Environment};
-use super::instructed::Follower;
 use super::log::NAME;
 use super::member::{Member, on_machine};
+use super::plan::Sdk;
 use super::situation::Situation;
-use super::subscribing::Subscriber;
+use follower::Follower;
 use std::time::Duration;
+use subscriber::Subscriber;
 use synod_log::machines::{Cause, MachineAction, Ticket};
 use synod_log::value::{Append, Checkpoint, CheckpointOperation, Entry, Operation};
 use synod_log::{Digest, Index, Instant, Reply};
@@ -60,8 +64,8 @@ pub(super) struct Replica {
     pub(super) needs_admission: bool,
     pub(super) stalls_until: Instant,
     pub(super) stop: Option<(Cause, Index)>,
-    pub(super) follower: Follower,
-    pub(super) subscriber: Subscriber,
+    follower: Follower,
+    subscriber: Subscriber,
     pub(super) upload: Option<Upload>,
     proposal: Option<Proposal>,
 }
@@ -152,7 +156,7 @@ impl Replica {
         }
         (self.ledger, self.applied) = (env.log.snapshots[&checkpoint.digest].clone(), checkpoint.index);
         self.watched_after = checkpoint.index;
-        env.checks.note_restore(self);
+        env.evidence.note_restore(&self.release, self.ledger.as_ref());
         self.ledger.is_some()
     }
 
@@ -183,7 +187,7 @@ impl Replica {
             digest = hash(&[env.next_id()]);
         }
         env.log.snapshots.insert(digest, content);
-        env.checks.note_upload(&release, digest);
+        env.evidence.note_upload(&release, digest);
         let checkpoint = Checkpoint { index: self.applied, length: 100, digest };
         let fingerprint = env.plan.has_digest.then(|| self.state().digest(&release));
         let operation = match ticket {
