@@ -24,6 +24,7 @@ mod history;
 mod http;
 mod lost_quorum;
 mod machine_commands;
+mod machine_rollbacks;
 mod memory;
 mod messages;
 mod metrics;

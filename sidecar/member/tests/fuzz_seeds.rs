@@ -305,6 +305,8 @@ fn machine_seeds() -> [Seed; 2] {
         report(vec![
             (1, EventKind::Restored { checkpoint, fingerprint, is_scratch: false }),
             (1, EventKind::Observed(1, observation)),
+            (1, EventKind::Compared { author: "one".into(), index: Index(0), is_equal: true }),
+            (2, EventKind::Left(Range { after: Index(0), through: Index(0) })),
             (2, EventKind::Stopped(Cause::UnknownCommand("give".into()), Index(0))),
         ]),
         MachineAction::CloseRound(1),

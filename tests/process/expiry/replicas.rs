@@ -91,3 +91,14 @@ async fn replica_with_a_query_applies_the_erasure_of_a_command() {
     // The counter counts every entry that it gets: two commands and the tombstone.
     assert_eq!(replica.propose(NewEntry::new("").event_type("add")).await.unwrap(), 3);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn purge_does_not_wait_for_the_interval_of_checkpoints() {
+    let log = Log::start("rules: [{types: [add], keep: forever}]").await;
+    let options =
+        ReplicaOptions { checkpoint_every: ReplicaOptions::default().checkpoint_every, ..options() };
+    let replica = Replica::start_with(log.client.clone(), Counter(0), options).await.unwrap();
+    replica.propose(NewEntry::new("").event_type("add")).await.unwrap();
+    log.purge().await;
+}

@@ -317,6 +317,18 @@ impl Record {
             EventKind::Observed(round, observation) => {
                 return self.comparisons.observe(round, observation, &mut self.roster);
             }
+            EventKind::Left(range) => {
+                let unconfirmed = &mut self.roster.release_mut(&replica.release).unconfirmed;
+                if unconfirmed.is_none_or(|earlier| earlier.through < range.through) {
+                    *unconfirmed = Some(range);
+                }
+            }
+            EventKind::Compared { author, index, is_equal: true } => {
+                note_equal_digests(&author, &replica.release, index, &mut self.roster);
+            }
+            EventKind::Compared { author, .. } => {
+                note_different_digests(&author, &replica.release, &mut self.roster)
+            }
             EventKind::Tested => self.roster.release_mut(&replica.release).is_tested = true,
             EventKind::Restored { checkpoint, fingerprint, is_scratch } => {
                 if !is_scratch {
@@ -359,12 +371,8 @@ impl Record {
         if !is_digest {
             return hash == checkpoint.digest;
         }
-        if let Some((author, expected)) = author.zip(origin.fingerprint) {
-            if hash == expected {
-                note_equal_digests(author, release, checkpoint.index, &mut self.roster);
-                return true;
-            }
-            note_different_digests(author, release, &mut self.roster);
+        if origin.fingerprint == Some(hash) {
+            return true;
         }
         // Two releases may share a digest that the author lacks. If one diverges at its first command, nothing else shows that.
         let equal = origin.readers.iter().filter(|(other, theirs)| other.id != replica.id && *theirs == hash);

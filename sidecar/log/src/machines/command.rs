@@ -4,6 +4,7 @@ use super::input::{MAX_CATEGORIES, Survey};
 use super::observation::{Fingerprint, Observation};
 use super::roster::{Cause, Group, ReplicaName};
 use crate::checkpoints::Checkpoint;
+use crate::history::Range;
 use crate::query::Query;
 use crate::state_machine::CommandError;
 use crate::types::{Digest, Index, MemberId};
@@ -175,6 +176,22 @@ pub enum EventKind {
     /// It has stopped at this index.
     #[n(3)]
     Stopped(#[n(0)] Cause, #[n(1)] Index),
+    /// Its stream has ended before a round could record these entries. It has reported none of them as invalid.
+    #[n(4)]
+    Left(#[n(0)] Range),
+    /// It has computed the digest of a checkpoint that it has restored.
+    #[n(5)]
+    Compared {
+        /// The release that has saved the checkpoint.
+        #[n(0)]
+        author: String,
+        /// The index of the checkpoint.
+        #[n(1)]
+        index: Index,
+        /// Whether the author had the same digest.
+        #[n(2)]
+        is_equal: bool,
+    },
 }
 
 impl MachineOperation {

@@ -13,6 +13,7 @@ use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
 
@@ -122,6 +123,7 @@ impl Comparisons {
             return None;
         }
         let verdict = self.verdict.as_ref().filter(|verdict| verdict.id == id)?;
+        self.cost = self.cost.max(own.took);
         verdict.judge_late(Vote::of(&own, &self.skips)?, roster)
     }
 
@@ -154,6 +156,12 @@ impl Comparisons {
             roster.stop(Stop { replica: own.replica.clone(), cause, index });
             divergences.push(Divergence { replica: own.replica.id, after: index.previous() });
         }
+        // The replica of a newer release may return to say what it has done with the entry.
+        consistent.retain(|own| {
+            let mut open = own.skipped.iter().filter(|index| !self.skips.is_judged(**index));
+            !open
+                .any(|index| roster.departed_applier(*index, &own.replica.release) == Some(Ordering::Greater))
+        });
         self.skips.record(&consistent);
         if round.has_fingerprints {
             self.cost = consistent.iter().map(|own| own.took).max().unwrap_or_default();
@@ -257,7 +265,7 @@ impl Reference {
         // But a wrong block may leave no release that can run. The release is not to blame for a state that it has found on a
         // volume or in a checkpoint, or for a command that an older release has skipped.
         let agreed = if let Standing::Agreed(agreed) = roster.standing(*id) { Some(*agreed) } else { None };
-        let has_diverged_itself = agreed.is_some_and(|agreed| agreed < index);
+        let has_diverged_itself = agreed.is_some_and(|agreed| (vote.last_skip..index).contains(&agreed));
         let has_matched_since_skip =
             roster.release(release).is_some_and(|own| own.matched_at >= vote.last_skip);
         if own_age > other_age && self.is_verified && has_diverged_itself && has_matched_since_skip {

@@ -5,11 +5,13 @@
 
 use super::coverage;
 use crate::entry::Entry;
+use crate::history::Range;
 use crate::query::Query;
 use crate::types::{Index, MemberId};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::fmt;
 use minicbor::{Decode, Encode};
 
@@ -109,12 +111,18 @@ pub enum Cause {
     /// It could not save the machine's first checkpoint.
     #[n(9)]
     FirstCheckpoint,
+    /// It has skipped an entry that a replica of another release has probably applied before it ended.
+    #[n(10)]
+    SkippedUnconfirmed,
 }
 
 impl Cause {
     /// Whether the replica's state is wrong, or would be.
     pub fn is_divergence(&self) -> bool {
-        matches!(self, Cause::Digest | Cause::Skipped | Cause::Applied | Cause::Blocked)
+        matches!(
+            self,
+            Cause::Digest | Cause::Skipped | Cause::SkippedUnconfirmed | Cause::Applied | Cause::Blocked
+        )
     }
 }
 
@@ -139,12 +147,19 @@ impl fmt::Display for Stop {
             Cause::Digest => write!(
                 f,
                 "the replica has diverged: at index {index} its digest differs from that of the others. Revert the release \
-                 {release} if it has changed what a command does; otherwise `apply` is not deterministic"
+                 {release} if it has changed what a command does; otherwise `apply` is not deterministic. If the release only \
+                 computes another digest, run `synod machine update NAME --accept-release {release}`"
             ),
             Cause::Skipped => write!(
                 f,
                 "the replica has diverged: it has rejected the entry {index} as invalid, which another replica has applied. \
                  Run a release that knows this command"
+            ),
+            Cause::SkippedUnconfirmed => write!(
+                f,
+                "the replica has diverged: it has rejected the entry {index} as invalid, which the last replica of another \
+                 release had got. Run a release that knows this command. If none does, run \
+                 `synod machine update NAME --accept-release {release}`"
             ),
             Cause::Applied => write!(
                 f,
@@ -229,6 +244,9 @@ pub(super) struct Release {
     /// The last index at which its digest was equal to that of an older release.
     #[n(6)]
     pub(super) matched_at: Index,
+    /// The entries that its last replica to leave has probably applied, although no round has recorded that.
+    #[n(7)]
+    pub(super) unconfirmed: Option<Range>,
 }
 
 /// The replicas of a machine.
@@ -356,7 +374,20 @@ impl Roster {
             is_tested: false,
             blocked_at: None,
             matched_at: Index(0),
+            unconfirmed: None,
         })
+    }
+
+    /// How the newest release that has probably applied this entry, and has no replica left to ask, compares with `own` by age.
+    pub(super) fn departed_applier(&self, index: Index, own: &str) -> Option<Ordering> {
+        let live = self.live_releases();
+        let has_got = |release: &&Release| {
+            release.unconfirmed.is_some_and(|range| range.after < index && index <= range.through)
+        };
+        let departed = self.releases.iter().filter(|(id, _)| *id != own && !live.contains(*id));
+        let newest =
+            departed.map(|(_, release)| release).filter(has_got).map(|release| release.number).max()?;
+        Some(newest.cmp(&self.number_of(own)))
     }
 
     fn forget_a_release(&mut self) {
@@ -431,6 +462,7 @@ impl Roster {
         (release.scheme, release.min_scheme) = (release.number, release.number);
         (release.is_tested, release.blocked_at) = (true, None);
         self.stops.retain(|stop| stop.replica.release != id);
+        self.releases.values_mut().for_each(|release| release.unconfirmed = None);
     }
 
     pub(super) fn clear_stops(&mut self) {

@@ -14,7 +14,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// How long a round waits for the replicas.
+/// How long a round waits for the replicas, beyond twice the time that their last fingerprints took.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between rounds with fingerprints, as a multiple of the time that the slowest took.
 const PAUSE_PER_COST: u32 = 50;
@@ -37,6 +37,8 @@ pub struct Host {
     round: Option<(u64, Instant)>,
     /// The same for the newest verdict.
     verdict: Option<(u64, Instant)>,
+    /// The cost of the fingerprints before the newest round.
+    earlier_cost: Duration,
 }
 
 impl Host {
@@ -140,6 +142,9 @@ impl Host {
             return None;
         };
         self.events.drain(..self.events.len().saturating_sub(MAX_EVENTS));
+        if machine.record.comparisons.open.is_some() {
+            self.earlier_cost = machine.record.comparisons.cost;
+        }
         let groups = self.groups(view);
         if groups != machine.roster().groups_of(view.member) || !self.events.is_empty() {
             self.reported = self.events.len().min(MAX_REPORTED_EVENTS);
@@ -174,10 +179,12 @@ impl Host {
     fn next_round_action(&mut self, machine: &Machine, view: &View<'_>) -> Option<MachineAction> {
         let comparisons = &machine.record.comparisons;
         if let Some(round) = &comparisons.open {
-            let is_late = age(&mut self.round, round.id, view.now) >= ROUND_TIMEOUT;
+            let timeout = ROUND_TIMEOUT.saturating_add(comparisons.cost.saturating_mul(2));
+            let is_late = age(&mut self.round, round.id, view.now) >= timeout;
             return (is_late && !self.sessions.is_empty()).then_some(MachineAction::CloseRound(round.id));
         }
-        let pause = comparisons.cost.saturating_mul(PAUSE_PER_COST);
+        // One digest that a busy node has delayed must not suspend the comparisons for the rest of a rollout.
+        let pause = comparisons.cost.min(self.earlier_cost).saturating_mul(PAUSE_PER_COST);
         let has_fingerprints = comparisons
             .verdict
             .as_ref()

@@ -241,7 +241,7 @@ impl Environment {
                     is_wrong || is_outvoted || release.changes_commands() || *has_inherited_flaw,
                 )
             }
-            Cause::Skipped => {
+            Cause::Skipped | Cause::SkippedUnconfirmed => {
                 (Some(Situation::StoppedBySkip), accepted.contains(&index) && rejected.contains(&index))
             }
             Cause::Applied => (None, rejected.contains(&index) && !self.was_steady(replica, index)),

@@ -128,7 +128,7 @@ impl Environment {
         let now = self.now;
         let arrived = Vec::from_iter(self.in_flight.extract_if(.., |proposal| proposal.arrival <= now));
         for InFlight { call, operation, .. } in arrived {
-            let text = self.trace.is_some().then(|| format!("{operation:?}")).unwrap_or_default();
+            let text = if self.trace.is_some() { format!("{operation:?}") } else { String::new() };
             let is_plain_save = matches!(operation, Operation::Checkpoint(CheckpointOperation::Save { .. }));
             let result = self.log.apply(operation);
             self.note(|| format!("log: {text}: {result:?}"));

@@ -2,6 +2,7 @@
 
 use super::{Session, Task};
 use crate::entry::LogEntry;
+use crate::history::Range;
 use crate::machines::comparison::Comparisons;
 use crate::machines::hosting::View;
 use crate::machines::hosting::protocol::{Instruction, Method, Report, Step};
@@ -9,6 +10,7 @@ use crate::machines::{Cause, EventKind, Fingerprint, Observation, Standing, Stop
 use crate::types::{Index, Instant};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::cmp::Ordering;
 use core::time::Duration;
 
 /// A rollout takes under a minute, so a replica is compared often at first.
@@ -33,6 +35,10 @@ pub(super) struct Comparing {
     /// The skipped entry at which the replica waits for a verdict.
     held_at: Option<Index>,
     last_hold: Option<Instant>,
+    /// Whether the replica itself has reported an entry as invalid.
+    has_rejected: bool,
+    /// Whether the replica had started before this stream.
+    has_reconnected: bool,
     /// The newest round that the replica was asked about, and the newest that it has answered.
     asked: u64,
     answered: u64,
@@ -60,8 +66,8 @@ pub(crate) enum Need {
 }
 
 impl Comparing {
-    pub(super) fn new(applied: Index) -> Comparing {
-        Comparing { after: applied, ..Comparing::default() }
+    pub(super) fn new(applied: Index, has_reconnected: bool) -> Comparing {
+        Comparing { after: applied, has_reconnected, ..Comparing::default() }
     }
 
     pub(super) fn reset(&mut self, index: Index) {
@@ -161,8 +167,16 @@ impl Session {
         through: Index,
         method: Option<Method>,
         report: &Report,
+        view: &View<'_>,
     ) {
         let fingerprint = self.fingerprint(method, report);
+        // If the round has timed out without any answer, nothing was compared, and there may be no input to cause another.
+        let verdict = comparisons(view).and_then(|comparisons| comparisons.verdict.as_ref());
+        if fingerprint.is_some()
+            && verdict.is_some_and(|verdict| verdict.id == round && !verdict.has_references())
+        {
+            self.comparing.first_round = None;
+        }
         self.observe(round, through, fingerprint, report.took);
     }
 
@@ -180,6 +194,23 @@ impl Session {
         self.note(EventKind::Observed(round, observation));
     }
 
+    /// Records what the replica has probably applied, when its stream ends. A program may propose a new command and exit before the
+    /// next round, and after a rollback the old release would then skip that command unopposed.
+    ///
+    /// The last entries that were sent may not have been executed. That matters only if they are invalid, so for a replica that has
+    /// rejected an entry, the range ends at `answered`, the position of the replica's last answer.
+    pub(super) fn note_unconfirmed(&mut self, answered: Index) {
+        let after = self.comparing.skipped.last().copied().unwrap_or(self.comparing.after);
+        let mut through =
+            if self.comparing.has_rejected { answered.min(self.last_input) } else { self.last_input };
+        if let Some(stop) = &self.stop {
+            through = if stop.cause.is_divergence() { after } else { through.min(stop.index.previous()) };
+        }
+        if self.spec.is_started && after < through {
+            self.note(EventKind::Left(Range { after, through }));
+        }
+    }
+
     /// A replica that waits at a skipped entry executes no instruction, so its session answers the round for it.
     pub(crate) fn observe_while_held(&mut self, view: &View<'_>) {
         let open = comparisons(view).and_then(|comparisons| comparisons.open.as_ref());
@@ -192,8 +223,8 @@ impl Session {
 
     pub(crate) fn wants_round(&self, view: &View<'_>) -> Option<Need> {
         let skips = &comparisons(view).filter(|_| self.spec.may_save)?.skips;
-        if self.comparing.held_at.is_some_and(|index| !skips.is_judged(index)) {
-            return Some(Need::Skips);
+        if let Some(index) = self.comparing.held_at.filter(|index| !skips.is_judged(*index)) {
+            return (self.departed_applier(index, view) != Some(Ordering::Greater)).then_some(Need::Skips);
         }
         if !self.spec.is_started || !self.has_reached_tail() || self.awaits_test(view) {
             return None;
@@ -242,11 +273,19 @@ impl Session {
     pub(crate) fn note_skip(&mut self, index: Index, view: &View<'_>) {
         self.note_answer(None, view);
         self.comparing.add_skip(index);
+        self.comparing.has_rejected = true;
         let is_rare = self.comparing.last_hold.is_none_or(|time| view.now.since(time) >= SKIP_INTERVAL);
         let is_new = comparisons(view).is_some_and(|comparisons| !comparisons.skips.is_judged(index));
         if is_rare && is_new && self.spec.may_save && self.has_peers(view) {
             self.comparing.held_at = Some(index);
         }
+    }
+
+    /// See [`Roster::departed_applier`](crate::machines::Roster::departed_applier); `None` if all have agreed to skip the entry.
+    fn departed_applier(&self, index: Index, view: &View<'_>) -> Option<Ordering> {
+        let machine =
+            view.machine().filter(|machine| !machine.record.comparisons.skips.was_skipped(index))?;
+        machine.roster().departed_applier(index, &self.spec.name.release)
     }
 
     /// Whether the replica may continue after a skipped entry; `None` while that is open.
@@ -260,6 +299,19 @@ impl Session {
         let skips = comparisons(view).map(|comparisons| &comparisons.skips);
         if skips.is_some_and(|skips| skips.was_applied(index)) {
             self.stop_because(Cause::Skipped, index);
+        }
+        match self.departed_applier(index, view) {
+            // The entry is older than this replica, so it was not merely caught in a broken stream.
+            Some(_)
+                if !self.comparing.has_reconnected && self.read_point.is_none_or(|point| index <= point) =>
+            {
+                self.stop_because(Cause::SkippedUnconfirmed, index);
+            }
+            Some(Ordering::Greater) if is_impatient => {
+                drop(self.stop_because(Cause::SkippedUnconfirmed, index))
+            }
+            Some(Ordering::Greater) => self.comparing.held_at = Some(index),
+            _ => {}
         }
         let divergence = self.stop.clone().filter(|stop| stop.cause.is_divergence());
         let is_open = skips.is_some_and(|skips| !skips.is_judged(index)) && divergence.is_none();

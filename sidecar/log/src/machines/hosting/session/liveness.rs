@@ -48,7 +48,10 @@ impl Liveness {
 
 impl Session {
     pub(crate) fn close(&mut self, now: Instant) {
-        self.liveness.closed_at.get_or_insert(now);
+        if self.is_open() {
+            self.liveness.closed_at = Some(now);
+            self.note_unconfirmed(self.liveness.position);
+        }
     }
 
     pub(crate) fn is_open(&self) -> bool {

@@ -100,7 +100,7 @@ pub(super) struct Session {
 impl Session {
     /// The ids of its instructions follow `last_id`, so that it ignores the answers to an earlier stream.
     pub(super) fn new(spec: Spec, last_id: u64, now: Instant) -> Session {
-        let applied = spec.applied;
+        let (applied, is_started) = (spec.applied, spec.is_started);
         Session {
             own_input: Input::unregistered(spec.query.clone()),
             spec,
@@ -124,7 +124,7 @@ impl Session {
             joining: Joining::default(),
             starting: Starting::default(),
             saving: Saving::new(now),
-            comparing: Comparing::new(applied),
+            comparing: Comparing::new(applied, is_started),
             liveness: Liveness::new(applied, now),
         }
     }
@@ -390,7 +390,7 @@ impl Session {
                 self.note_save(index, failure.is_none(), view)
             }
             (Some(Pending { task: Task::Compare { round, method }, index, .. }), None) => {
-                self.note_comparison(round, index, method, report)
+                self.note_comparison(round, index, method, report, view)
             }
             (Some(Pending { task: Task::Probe(_) | Task::Compare { .. }, .. }) | None, _) => {}
         }

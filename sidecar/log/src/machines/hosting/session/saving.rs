@@ -132,9 +132,21 @@ impl Session {
             Some(newest) if self.saving.unreadable == Some(newest) => {
                 self.searched >= newest.index && self.has_reached_tail()
             }
-            Some(newest) => self.is_scheduled(self.unsaved(newest, view), view.now) && self.is_saver(view),
+            Some(newest) => {
+                let unsaved = self.unsaved(newest, view);
+                let is_wanted =
+                    self.is_scheduled(unsaved, view.now) || unsaved > 0 && self.delays_purge(newest, view);
+                is_wanted && self.is_saver(view)
+            }
         };
         if is_due && !self.awaits_test(view) { self.begin_save(view) } else { None }
+    }
+
+    /// Whether a purge waits for a checkpoint that this replica could save now.
+    fn delays_purge(&self, newest: Checkpoint, view: &View<'_>) -> bool {
+        let target =
+            view.history.deletions.purge.map(|purge| purge.target).filter(|_| view.machine().is_some());
+        target.is_some_and(|target| view.valid_through(newest.index) < target && target <= self.searched)
     }
 
     fn is_saver(&mut self, view: &View<'_>) -> bool {

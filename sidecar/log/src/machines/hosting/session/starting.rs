@@ -8,7 +8,8 @@ use crate::checkpoints::Checkpoint;
 use crate::machines::hosting::View;
 use crate::machines::hosting::protocol::{Answer, Failure, Instruction, Method, Report, State, Step};
 use crate::machines::{Cause, EventKind, Fingerprint};
-use crate::types::{Index, Instant};
+use crate::types::{Digest, Index, Instant};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -28,6 +29,9 @@ pub(super) struct Starting {
     restore_time: Option<Duration>,
     /// Whether entries were sent since then.
     pub(super) has_applied: bool,
+    /// The release that has saved the checkpoint which is being restored, and the fingerprint of its digest. The log may drop both
+    /// before a long restore has ended.
+    origin: Option<(String, Digest)>,
     is_tested: bool,
     test_not_before: Option<Instant>,
 }
@@ -124,7 +128,29 @@ impl Session {
         };
         self.reset(checkpoint.index);
         let method = self.method(view);
+        self.remember_origin(Some(checkpoint), view);
         self.ask(Task::Restore(checkpoint, method), Instruction::Restore(checkpoint, method), view.now)
+    }
+
+    fn remember_origin(&mut self, checkpoint: Option<Checkpoint>, view: &View<'_>) {
+        let origin = view
+            .machine()
+            .zip(checkpoint)
+            .and_then(|(machine, listed)| machine.record.origins.get(&listed.index));
+        self.starting.origin =
+            origin.and_then(|origin| Some((origin.author.as_ref()?.release.clone(), origin.fingerprint?)));
+    }
+
+    fn note_restored(&mut self, checkpoint: Checkpoint, fingerprint: Option<Fingerprint>, is_scratch: bool) {
+        let digest = fingerprint.filter(|fingerprint| fingerprint.is_digest);
+        if let Some(((author, expected), own)) = self.starting.origin.take().zip(digest) {
+            self.note(EventKind::Compared {
+                author,
+                index: checkpoint.index,
+                is_equal: own.hash == expected,
+            });
+        }
+        self.note(EventKind::Restored { checkpoint, fingerprint, is_scratch });
     }
 
     pub(super) fn note_restore(
@@ -143,7 +169,7 @@ impl Session {
             let author = origin.and_then(|origin| origin.author.as_ref());
             self.starting.is_tested |= author.is_some_and(|author| author.release == self.spec.name.release);
             let fingerprint = self.fingerprint(method, report);
-            self.note(EventKind::Restored { checkpoint, fingerprint, is_scratch: false });
+            self.note_restored(checkpoint, fingerprint, false);
             return Answer::default();
         };
         match failure {
@@ -216,6 +242,7 @@ impl Session {
             origin.is_some_and(|origin| origin.fingerprint.is_some())
         };
         let checkpoint = view.listed().iter().rfind(has_digest).filter(|_| is_resumed).copied();
+        self.remember_origin(checkpoint, view);
         Some(self.ask(Task::Test(checkpoint), Instruction::Test(checkpoint), view.now))
     }
 
@@ -237,7 +264,7 @@ impl Session {
         self.starting.is_tested = true;
         if let Some((checkpoint, hash)) = checkpoint.zip(report.of_checkpoint) {
             let fingerprint = Some(Fingerprint { is_digest: true, hash });
-            self.note(EventKind::Restored { checkpoint, fingerprint, is_scratch: true });
+            self.note_restored(checkpoint, fingerprint, true);
         }
         self.note(EventKind::Tested);
         self.comparing.start_over();
