@@ -125,7 +125,9 @@ fn purge_status(state: &SystemState) -> v1::PurgeStatus {
         PurgeDelay::FollowUp => {
             "the leader to cancel deleted jobs and to append redaction markers".to_owned()
         }
-        PurgeDelay::Checkpoint(name) => format!("a checkpoint named {name} after the last tombstone"),
+        PurgeDelay::Checkpoint(name) => {
+            format!("a checkpoint named {name} after the last tombstone (its application must run)")
+        }
         PurgeDelay::Archive => "the backup to catch up".to_owned(),
         PurgeDelay::Files(count) => format!("the rewrite of history files ({count} left)"),
         PurgeDelay::Trim => "the log to be sealed and trimmed".to_owned(),

@@ -25,10 +25,11 @@ pub(super) fn register_machines(registry: &mut Registry, machines: &[MachineInfo
         }
         let running = machine.replicas.iter().filter(|replica| replica.state() != ReplicaState::Stopped);
         let lag = running.map(|replica| replica.lag).max().unwrap_or(0);
-        lags.get_or_create(&[label.clone()]).set(lag.cast_signed());
+        let labels = [label];
+        lags.get_or_create(&labels).set(lag.cast_signed());
         if let Some(saved) = machine.checkpoint_time.as_ref().and_then(synod_proto::micros) {
             let seconds = clock::wall_time().0.saturating_sub(saved) / 1_000_000;
-            ages.get_or_create(&[label]).set(seconds.cast_signed());
+            ages.get_or_create(&labels).set(seconds.cast_signed());
         }
     }
     registry.register(

@@ -109,7 +109,7 @@ impl Follower {
                 }
                 Step::Refresh => Box::pin(self.refresh()).await?,
                 Step::Propose(action) => Box::pin(self.propose(action)).await?,
-                Step::Stop(stop) => return Err(messages::stopped(&stop).into()),
+                Step::Stop(stop) => return Err(messages::stopped(&stop, self.session.name()).into()),
                 Step::Wait { needs_entries } => self.wait(needs_entries).await?,
             }
         }

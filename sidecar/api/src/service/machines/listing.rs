@@ -1,5 +1,6 @@
 //! What administrators see of machines and their replicas.
 
+use super::messages::explain;
 use crate::convert;
 use synod_log::checkpoints::Checkpoints;
 use synod_log::machines::{Listed, Machine, Standing, Stop};
@@ -41,7 +42,7 @@ fn describe(machine: &Machine, checkpoints: &Checkpoints, last_index: Index) -> 
     let running =
         roster.running().map(|(listed, _)| running(listed, roster.standing(listed.name.id), last_index));
     let mut replicas: Vec<ReplicaInfo> =
-        running.chain(roster.stops().iter().map(|stop| stopped(stop, last_index))).collect();
+        running.chain(roster.stops().iter().map(|stop| stopped(stop, name, last_index))).collect();
     replicas.sort_by(|one, other| one.pod.cmp(&other.pod));
     let saved = newest.and_then(|newest| machine.checkpoint_time(newest.index));
     MachineInfo {
@@ -78,12 +79,12 @@ fn running(Listed { name, lagging_at, .. }: &Listed, standing: &Standing, last_i
     }
 }
 
-fn stopped(stop: &Stop, last_index: Index) -> ReplicaInfo {
+fn stopped(stop: &Stop, machine: &str, last_index: Index) -> ReplicaInfo {
     ReplicaInfo {
         pod: stop.replica.pod.clone(),
         release: stop.replica.release.clone(),
         state: ReplicaState::Stopped.into(),
         lag: last_index.0.saturating_sub(stop.index.0),
-        reason: stop.to_string(),
+        reason: explain(stop, machine),
     }
 }

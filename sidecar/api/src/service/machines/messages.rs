@@ -121,12 +121,25 @@ fn fingerprint(method: Option<Method>) -> Fingerprint {
     }
 }
 
+/// Says why a replica has stopped. The commands in the advice have the machine's name, unless a shell would need it quoted.
+pub(super) fn explain(stop: &Stop, machine: &str) -> String {
+    let is_plain = machine.starts_with(char::is_alphanumeric)
+        && machine.chars().all(|c| c.is_alphanumeric() || "-_./".contains(c));
+    let text = stop.to_string();
+    if is_plain {
+        text.replace("`synod machine update NAME", &format!("`synod machine update {machine}"))
+    } else {
+        text
+    }
+}
+
 /// The error that stops a replica.
-pub(super) fn stopped(stop: &Stop) -> Failure {
+pub(super) fn stopped(stop: &Stop, machine: &str) -> Failure {
+    let message = explain(stop, machine);
     let reason = match &stop.cause {
-        Cause::Compacted => return failure::rejected(Reason::Compacted, stop),
+        Cause::Compacted => return failure::rejected(Reason::Compacted, message),
         cause if cause.is_divergence() => Reason::Diverged.into(),
         _ => Reason::Conflict.of(Resource::Machine),
     };
-    Failure { conflict: Some(stop.index.0), ..failure::rejected(reason, stop) }
+    Failure { conflict: Some(stop.index.0), ..failure::rejected(reason, message) }
 }

@@ -48,6 +48,9 @@ use tokio::time::{Instant, timeout_at};
 /// How long a replica waits at a skipped entry for the others. It exceeds the timeout of a round.
 const SKIP_VERDICT_TIMEOUT: Duration = Duration::from_secs(7);
 
+/// How long before its deadline a command is refused, at most.
+const MAX_REFUSAL_MARGIN: Duration = Duration::from_millis(500);
+
 impl Service {
     pub(crate) async fn follow_machine(
         self: &Arc<Self>,
@@ -113,7 +116,7 @@ impl Service {
             self.machines.wake_coordinator();
             if let Some(verdict) = verdict {
                 session.wake();
-                return verdict.map_err(|stop| messages::stopped(&stop).into());
+                return verdict.map_err(|stop| messages::stopped(&stop, session.name()).into());
             }
             if let Ok(Err(_)) = timeout_at(give_up_at, machines.changed()).await {
                 return Err(failure::stopping().into());
@@ -149,13 +152,15 @@ impl Service {
         let _permit = self.read_permit(context)?;
         failure::ensure_active(&self.shared)?;
         let mut machines = self.shared.handle().machines();
+        // A busy client must get the refusal, which names the pod, before its own timeout.
+        let margin = (context.deadline.saturating_duration_since(Instant::now()) / 4).min(MAX_REFUSAL_MARGIN);
         loop {
             let obstacle = obstacle(&machines.borrow_and_update(), &name, &command);
             let Some(obstacle) = obstacle else { return Ok(AdmitCommandResponse {}) };
             tokio::select! {
                 changed = machines.changed() => changed.map_err(|_| failure::stopping())?,
                 () = self.shared.stopped() => return Err(failure::stopping().into()),
-                () = tokio::time::sleep_until(context.deadline) => {
+                () = tokio::time::sleep_until(context.deadline - margin) => {
                     return Err(failure::rejected(Reason::Unavailable.of(Resource::Machine), obstacle).into());
                 }
             }
