@@ -34,16 +34,22 @@ pub(super) async fn pod_creation_failures(
 }
 
 /// Sets [`ObservedPod::warning`]: the kubelet reports mounts and sandboxes only in Events.
-pub(super) async fn add_warnings(ctx: &Context, name: &ClusterName, pods: &mut BTreeMap<u32, ObservedPod>) {
+pub(super) async fn add_warnings(
+    ctx: &Context,
+    name: &ClusterName,
+    pods: &mut BTreeMap<u32, ObservedPod>,
+    pvcs: &BTreeMap<u32, ObservedPvc>,
+) {
     for pod in pods.values_mut().filter(|p| p.node.is_some() && p.ip.is_none() && p.failure.is_none()) {
         let warnings = read_warnings(ctx, &name.namespace, &pod.uid, None, None).await;
         pod.warning = warnings.into_iter().find(|warning| !warning.starts_with("FailedScheduling"));
     }
+    add_pvc_warning(ctx, name, pods, pvcs).await;
 }
 
 /// Adds the PVC's latest warning to the first failing pod, which is the one that the status reports. The scheduler does not
 /// say why a PVC is unbound.
-pub(super) async fn add_pvc_warning(
+async fn add_pvc_warning(
     ctx: &Context,
     name: &ClusterName,
     pods: &mut BTreeMap<u32, ObservedPod>,

@@ -34,7 +34,7 @@ use crate::plan::{self, BlockerKind};
 use crate::validate::Desired;
 use ownership::is_orphan;
 
-use events::{add_pvc_warning, add_warnings, pod_creation_failures};
+use events::{add_warnings, pod_creation_failures};
 use members::{StatusReports, query_all};
 pub use objects::read;
 use placement::{list_nodes, read_volume};
@@ -98,8 +98,7 @@ pub async fn observe(
     } = cluster_objects;
     let StatusReports { reports, unreachable, disk_full } = query_all(ctx, desired, &pods, &access).await;
     let failed_creates = pod_creation_failures(ctx, name, set.as_ref(), pods.len()).await;
-    add_warnings(ctx, name, &mut pods).await;
-    add_pvc_warning(ctx, name, &mut pods, &pvcs).await;
+    add_warnings(ctx, name, &mut pods, &pvcs).await;
     let needs_nodes = is_any_unreachable(set.as_ref(), &pods, &reports);
     let nodes = if needs_nodes { list_nodes(ctx, &pods, has_lost_member(cluster)).await } else { None };
     mark_stranded(ctx, &mut pvcs, &reports, nodes.as_deref()).await;

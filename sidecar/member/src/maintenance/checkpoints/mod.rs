@@ -245,8 +245,9 @@ impl Checkpoints {
         found.copied().ok_or(Error::Unknown)
     }
 
-    /// Whether this disk still has a checkpoint from before `index` that the log does not list.
-    pub(crate) async fn has_garbage_before(&self, index: Index) -> bool {
+    /// Whether this disk still has a checkpoint that the log does not list, and that may have what a purged erasure has erased.
+    pub(crate) async fn has_erased_garbage(&self, history: &synod_log::history::History) -> bool {
+        let index = history.removals.last_erasure.min(history.deletions.trimmed);
         let listed = self.shared().handle().checkpoints().borrow().states();
         let this = self.clone();
         let files = run_blocking(move || this.0.store.complete_files()).await;

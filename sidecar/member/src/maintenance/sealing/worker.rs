@@ -46,9 +46,7 @@ pub(super) async fn run(
         let has_no_garbage = collector.collect(handle, shared.space()).await;
         let is_purging =
             seen.deletions.trimmed > purger.through().max(seen.progress_of(member).cleared_through);
-        // A checkpoint from before an erasure may have what was erased.
-        let erasure = seen.removals.last_erasure.min(seen.deletions.trimmed);
-        if is_purging && has_no_garbage && !checkpoints.has_garbage_before(erasure).await {
+        if is_purging && has_no_garbage && !checkpoints.has_erased_garbage(&seen).await {
             purger.step(handle, &seen.deletions, lookups).await;
         }
         let local = local(context, handle, member, purger.through());

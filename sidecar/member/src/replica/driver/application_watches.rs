@@ -15,6 +15,12 @@ pub(super) struct ApplicationWatches {
 }
 
 impl ApplicationWatches {
+    pub(super) fn new(system: Option<&SystemState>) -> ApplicationWatches {
+        let watches = ApplicationWatches::default();
+        watches.publish(system);
+        watches
+    }
+
     pub(super) fn publish(&self, system: Option<&SystemState>) {
         let Some(system) = system else { return };
         publish_change(&self.machines, system.machines());

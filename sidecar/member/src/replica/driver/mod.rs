@@ -206,8 +206,7 @@ impl Driver {
         let node = new_node(state, readable_level)?;
         let cache = Arc::new(EntryCache::new(position, node.first_slot_index(), budget));
         cache.reset_history(node.system());
-        let application = ApplicationWatches::default();
-        application.publish(node.system());
+        let application = ApplicationWatches::new(node.system());
         let summary = watch::Sender::new(StatusSummary::of(&node, &identity));
         let healed = watch::Sender::new(0);
         let (commands, command_queue) = mpsc::unbounded_channel();
