@@ -78,7 +78,7 @@ fn rust_survives_a_deleted_leader() {
 }
 
 /// Runs a statement on the table `kv` of examples/sqlite, and returns the first column. An empty key is none.
-fn execute_sql(test: &Test, pod: &str, sql: &str, key: &str) -> Result<String> {
+pub(crate) fn execute_sql(test: &Test, pod: &str, sql: &str, key: &str) -> Result<String> {
     // From within the pod, because kubectl sends a body without its length.
     let post = "import json, sys, urllib.request as http; \
                 headers = {'Idempotency-Key': sys.argv[2]} if sys.argv[2] else {}; \

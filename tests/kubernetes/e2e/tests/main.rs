@@ -19,6 +19,7 @@ mod ipv6;
 mod kubernetes;
 mod kustomize;
 mod last_release;
+mod machines;
 mod objects;
 mod placement;
 mod platforms;
