@@ -263,11 +263,11 @@ impl Reference {
         }
         // Without a block, the pod would restart, restore a checkpoint and agree, and the rollout would replace the correct pods.
         // But a wrong block may leave no release that can run. The release is not to blame for a state that it has found on a
-        // volume or in a checkpoint, or for a command that an older release has skipped.
+        // volume or in a checkpoint, for a command that an older release has skipped, or if another of its replicas agrees.
         let agreed = if let Standing::Agreed(agreed) = roster.standing(*id) { Some(*agreed) } else { None };
         let has_diverged_itself = agreed.is_some_and(|agreed| (vote.last_skip..index).contains(&agreed));
         let has_matched_since_skip =
-            roster.release(release).is_some_and(|own| own.matched_at >= vote.last_skip);
+            roster.release(release).is_some_and(|own| (vote.last_skip..index).contains(&own.matched_at));
         if own_age > other_age && self.is_verified && has_diverged_itself && has_matched_since_skip {
             roster.release_mut(release).blocked_at = Some(index);
         }

@@ -17,6 +17,8 @@ use core::time::Duration;
 const MAX_RESTORE_FOR_TEST: Duration = Duration::from_secs(3);
 /// A start fails after this many attempts to save the first checkpoint.
 const FIRST_SAVE_ATTEMPTS: u32 = 3;
+/// The number of tests that try to restore a checkpoint. It may just have been replaced, or the release may be unable to read it.
+const LINK_ATTEMPTS: u32 = 3;
 const TEST_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -34,6 +36,8 @@ pub(super) struct Starting {
     origin: Option<(String, Digest)>,
     is_tested: bool,
     test_not_before: Option<Instant>,
+    /// The number of tests that could not restore their checkpoint.
+    failed_links: u32,
 }
 
 impl Session {
@@ -260,6 +264,14 @@ impl Session {
         if report.fingerprint != report.restored {
             self.stop_because(Cause::SnapshotTest, index);
             return;
+        }
+        // Without the checkpoint's digest, a changed `apply` of a resumed replica would look like a new kind of digest.
+        if checkpoint.is_some() && report.of_checkpoint.is_none() {
+            self.starting.failed_links += 1;
+            if self.starting.failed_links < LINK_ATTEMPTS {
+                self.starting.test_not_before = Some(view.now.after(TEST_RETRY_DELAY));
+                return;
+            }
         }
         self.starting.is_tested = true;
         if let Some((checkpoint, hash)) = checkpoint.zip(report.of_checkpoint) {
