@@ -131,7 +131,7 @@ impl<M: Machine> Executor<M> {
         unblock(move || shared.inspect(id, capture)).await
     }
 
-    /// Returns the permit for work in the background. If earlier work still has it, the member is told to ask again later.
+    /// Returns the permit for work in the background. If earlier work still has it, the report asks the member to try again later.
     async fn reserve_background(&self, id: u64) -> Result<Option<OwnedSemaphorePermit>, Interruption> {
         let permit = self.background.clone().try_acquire_owned().ok();
         if permit.is_none() {

@@ -1,4 +1,4 @@
-/** The stream of a replica's instructions: what each stream is told, and how it is opened again after a failure. */
+/** The stream of a replica's instructions: the request that opens it, and how it is opened again after a failure. */
 import { hostname } from "node:os";
 import { hasReason, isReconnectable, isRetryable, SynodError, transportError } from "../errors.js";
 import type { Position } from "../position.js";

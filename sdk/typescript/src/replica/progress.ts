@@ -34,7 +34,7 @@ export class Progress {
     return this.#holds === 0;
   }
 
-  /** Makes queries wait until the matching `release`. A failure of the machine holds the state for good. */
+  /** Makes queries wait until the matching `release`. A failure of the machine holds the state permanently. */
   hold(): void {
     this.#holds += 1;
   }
