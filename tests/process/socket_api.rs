@@ -420,6 +420,7 @@ async fn health_and_descriptors_are_served() {
             "synod.v1.Consumers",
             "synod.v1.Locks",
             "synod.v1.Log",
+            "synod.v1.Machines",
             "synod.v1.Queues",
             "synod.v1.Schedules",
             "synod.v1.Tables",

@@ -80,6 +80,10 @@ async fn responses_match_the_api_description() {
     curl_ok(socket, "/v1/schedules/billing?config.cron=@yearly&config.entry.text=x", &["-X", "PUT"]).await;
     let saved = curl_ok(socket, "/v1/checkpoints/1", &["-X", "PUT", "-d", "x"]).await;
     let named = format!("?length=1&digest={}", saved["checkpoint"]["digest"].as_str().unwrap());
+    // The first instruction comes when the machine is registered. Reports need the stream to stay open.
+    let mut replica =
+        Events::open(socket, "/v1/machines/follow?name=billing&types=job&release=1&applied=0&replica=1", &[]);
+    assert!(replica.lines.next_line().await.unwrap().unwrap().contains("\"save\""));
     // Deletions come last.
     let (last, first): (Vec<_>, Vec<_>) = operations.iter().partition(|(method, ..)| method == "delete");
     for (method, path, operation) in first.into_iter().chain(last) {
@@ -109,7 +113,8 @@ async fn responses_match_the_api_description() {
         let content = operation["responses"]["200"]["content"].as_object().unwrap();
         if content.contains_key("text/event-stream") {
             let head =
-                response_headers(socket, &format!("{method} {real} HTTP/1.1\r\nhost: a\r\n\r\n")).await;
+                response_headers(socket, &format!("{method} {real}{query} HTTP/1.1\r\nhost: a\r\n\r\n"))
+                    .await;
             assert!(head.contains("content-type: text/event-stream"), "{head}");
         } else if content.contains_key("application/octet-stream") {
             let output = curl_command(socket, &format!("{real}{query}"), &arguments).output().await.unwrap();
@@ -230,6 +235,9 @@ fn required_parameters<'a>(real: &str, operation: &Value, named: &'a str) -> &'a
     match real.rsplit('/').next().unwrap() {
         "upload" => named,
         _ if operation.to_string().contains(r#""name":"receipts""#) => "?receipts=1-1-1",
+        "follow" => "?name=billing&types=job&release=1&applied=0&replica=2",
+        "report" | "sync" => "?name=billing&replica=1",
+        "update" if real.contains("machines") => "?name=billing&clear_stops=true",
         "renew" => "?token=1",
         "release" => "?token=2",
         "row" => "?key=k",

@@ -39,6 +39,9 @@ const STREAMED_APPEND: Shape = Shape { max_fields: 1_024, nested: &[(5, &GROUP)]
 const SCHEDULE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(3, &ANY)] };
 /// The creation of a schedule, whose configuration has an entry.
 const PUT_SCHEDULE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &SCHEDULE)] };
+const FOLLOW_MACHINE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(5, &QUERY)] };
+/// The change of a machine, with a query and a list of categories.
+const UPDATE_MACHINE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &QUERY), (3, &ANY)] };
 
 /// The shape of the requests of the RPC with this path.
 pub(super) fn request_shape(path: &str) -> &'static Shape {
@@ -49,6 +52,8 @@ pub(super) fn request_shape(path: &str) -> &'static Shape {
         Some("ReadStream") => &READ_BATCH,
         Some("CreateQueue" | "UpdateQueue") => &CREATE_QUEUE,
         Some("PutSchedule") => &PUT_SCHEDULE,
+        Some("FollowMachine") => &FOLLOW_MACHINE,
+        Some("UpdateMachine") => &UPDATE_MACHINE,
         _ => &ANY,
     }
 }

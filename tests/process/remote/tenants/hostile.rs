@@ -139,6 +139,15 @@ impl Attack {
         has
     }
 
+    /// Opens the stream of a replica, if the RPC needs one or its machine, and the tenant's permissions allow that.
+    async fn open_replica(&self, tenant: &Tenant, has: &Possessions, path: &str) -> Option<Streaming<Bytes>> {
+        const FOLLOW: &str = "/synod.v1.Machines/FollowMachine";
+        if !path.ends_with("/ReportReplica") && !path.ends_with("/UpdateMachine") {
+            return None;
+        }
+        self.send(tenant, FOLLOW, self.api.request(FOLLOW, Shape::Valid, 0, has)).await.ok().flatten()
+    }
+
     /// The RPCs that the tenant's grant allows.
     async fn allowed(&mut self, tenant: &Tenant) -> Vec<String> {
         let (has, mut allowed) = (self.equip(tenant).await, Vec::new());
@@ -224,9 +233,11 @@ impl Attack {
         for path in self.allowed(&self.lab.tenant(grant, 0)).await {
             let tenants = self.connect(grant);
             let (has, mut makes_progress) = (self.equip(&tenants[0]).await, true);
+            let replica = self.open_replica(&tenants[0], &has, &path).await;
             for shape in SHAPES {
                 makes_progress &= self.flood(&tenants, &has, &path, shape).await;
             }
+            drop(replica);
             match makes_progress {
                 true => drop(self.lab.grants(&["release", grant, "--force"]).await.unwrap()),
                 false => self.revoke(grant).await,

@@ -152,6 +152,11 @@ impl Builder<'_> {
                 !self.path.ends_with("/ReadStream")
             }
             ("position", _) => self.variant == 4,
+            ("stored" | "ticket" | "fingerprint" | "restored_fingerprint" | "checkpoint_fingerprint", _) => {
+                false
+            }
+            ("accept_release", _) => self.shape == Shape::Failing,
+            ("applied", _) => true,
             ("required_queues", _) => self.variant == 1,
             ("consumer", _) if message.name() == "SubscribeRequest" => self.variant == 3,
             ("id", _) if message.name() == "ClaimRequest" => self.variant >= 5,
@@ -197,6 +202,8 @@ impl Builder<'_> {
             ("name" | "queue" | "queues" | "required_queues" | "consumer", Shape::Failing) => {
                 format!("{grant}/{:-<200}", "missing")
             }
+            // A machine would reject the saves of other requests under its name.
+            ("name", _) if self.path.contains("Machines") => format!("{grant}/machine"),
             ("name", Shape::Valid) if self.number >= VARIANTS => format!("{grant}/{}", self.number),
             ("name" | "queue" | "queues" | "required_queues" | "consumer" | "skip_if_unfinished_in", _) => {
                 format!("{grant}/jobs")
@@ -243,6 +250,8 @@ impl Builder<'_> {
             ("mode", _) => [0, 2, 2, 3, 1, 4, 0, 0][self.variant as usize],
             ("keep_leases" | "skip_expired", _) => u64::from(self.variant == 5),
             ("retained_only", _) => u64::from(self.variant == 6),
+            ("replica", _) if self.path.ends_with("/FollowMachine") => 1 + self.number,
+            ("replica", _) => 1,
             ("session", _) => self.has.session,
             ("token", _) => self.has.token,
             ("weights" | "all_dead", _) => 1,

@@ -33,9 +33,9 @@ use hosts::Session;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::Index;
-use synod_log::machines::{Change, MachineAction, MachineOperation, Machines, ReplicaName};
+use synod_log::machines::{Change, MachineAction, MachineError, MachineOperation, Machines, ReplicaName};
 use synod_log::value::Entry;
+use synod_log::{ApplyError, Index};
 use synod_member::failure::{self, Result, invalid};
 use synod_net::access::Permission;
 use synod_proto::v1::{
@@ -72,6 +72,15 @@ impl Service {
         failure::ensure_active(&self.shared)?;
         failure::ensure_not_moved(&self.shared)?;
         stored_position::check(&self.shared, spec.applied, request.stored.as_ref(), context.deadline).await?;
+
+        // A block ends a start, so this member must not act on one that an administrator has just lifted.
+        let machines = self.shared.handle().machines().borrow().clone();
+        let is_blocked = machines.get(&name).is_some_and(|machine| {
+            machine.roster().blocked_releases().any(|release| release == replica.release)
+        });
+        if is_blocked && !spec.is_started {
+            consistency::read_point(&self.shared, None, context.deadline).await?;
+        }
 
         let session = self.machines.open(&self.shared, name, spec);
         let follower = Follower::new(self.clone(), context.clone(), session, replica, selection, permit);
@@ -203,6 +212,11 @@ impl Service {
             (false, true) => return Err(invalid("say what to change in the machine")),
             (true, false) => return Err(invalid("`unregister` allows no other change")),
         };
+        // A request for a name that does not exist must cost no slot.
+        let (handle, _) = consistency::read_point(&self.shared, None, context.deadline).await?;
+        if handle.machines().borrow().get(&name).is_none() {
+            return Err(failure::rejection(&ApplyError::from(MachineError::NotFound(name)).into()).into());
+        }
         self.execute(context, MachineOperation { name: name.clone(), action }.into()).await?;
         let mut machines = describe_all(&self.shared.handle()).machines.into_iter();
         Ok(UpdateMachineResponse { machine: machines.find(|machine| machine.name == name) })
