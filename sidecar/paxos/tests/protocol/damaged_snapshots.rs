@@ -106,10 +106,10 @@ fn snapshot_of_a_newer_version_halts_its_receiver() {
     lab.disconnect(3);
     append_entries(&mut lab, 4..60, Some(3));
     let (slot, applied) = (lab.member(1).disk.trim_through, lab.status(3).applied);
-    // The state is a CBOR array, whose second byte is its number of fields.
+    // The state is a CBOR array, whose second byte is its number of fields. The empty list of machines is left out at its end.
     let mut newer = lab.member(1).disk.snapshots[&slot].to_vec();
-    newer[1] += 1;
-    newer.push(7);
+    newer[1] += 2;
+    newer.extend([0x80, 7]);
     let (total, digest) = (newer.len() as u64, xxhash_rust::xxh3::xxh3_128(&newer));
     inject(&mut lab, 1, 3, SnapshotChunk { slot, total, digest, offset: 0, bytes: newer.into() });
     lab.settle_without(3);
