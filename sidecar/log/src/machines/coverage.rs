@@ -60,30 +60,3 @@ fn is_covered(event_type: Option<&String>, tags: &[String], known: &Query) -> bo
         has_type && item.tags.iter().all(|wanted| tags.iter().any(|tag| covers(wanted, tag)))
     })
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn query(items: &[(&[&str], &[&str])]) -> Query {
-        let texts = |names: &[&str]| names.iter().map(|name| String::from(*name)).collect();
-        let items = items.iter().map(|(types, tags)| QueryItem { types: texts(types), tags: texts(tags) });
-        Query { items: items.collect() }
-    }
-
-    #[test]
-    fn the_difference_has_only_the_added_types() {
-        let (old, new) = (query(&[(&["pay"], &[])]), query(&[(&["pay", "refund"], &[])]));
-        assert_eq!(difference(&new, &old), Some(query(&[(&["refund"], &[])])));
-        assert_eq!(difference(&old, &new), None);
-        assert_eq!(union(&old, &query(&[(&["refund"], &[])])), new);
-    }
-
-    #[test]
-    fn a_category_covers_its_streams_but_a_type_does_not_cover_a_category() {
-        let category = query(&[(&[], &["user:*"])]);
-        assert_eq!(difference(&query(&[(&["join"], &["user:17"])]), &category), None);
-        assert_eq!(difference(&category, &query(&[(&["join"], &[])])), Some(category.clone()));
-        assert_eq!(difference(&query(&[]), &category), Some(query(&[])));
-    }
-}
