@@ -50,7 +50,7 @@ def running(command, socket) -> Iterator[Pod]:
 
 
 def largest_checkpoint(log):
-    return max(listed.length for listed in log.checkpoints.list())
+    return max(listed.size for listed in log.checkpoints.list())
 
 
 def measure_large_state(command, mebibytes, members):
