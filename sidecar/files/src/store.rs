@@ -14,8 +14,8 @@ use synod_log::history::Content;
 use tempfile::NamedTempFile;
 
 const UNFINISHED_PREFIX: &str = "unfinished-";
-/// Bytes between two syncs of a new file, so that a sync of the WAL never waits behind all of it.
-pub(crate) const SYNC_BYTES: u64 = 8 << 20;
+/// Bytes between two syncs of a new file, so that a sync of the WAL never waits behind much of it.
+pub(crate) const SYNC_BYTES: u64 = 1 << 20;
 const READ_BYTES: usize = 1 << 20;
 
 /// The folder for one kind of file in a data directory. It is created with its first file.
