@@ -1,7 +1,8 @@
 // The replica that measure.py describes, in JavaScript.
 import { randomBytes } from "node:crypto";
 import { createInterface } from "node:readline";
-import { Client, Replica } from "@synod/client";
+import { Client } from "@synod/client";
+import { Replica } from "@synod/client/machine";
 
 const BLOCK = randomBytes(1 << 20);
 
