@@ -135,6 +135,12 @@ impl Comparisons {
         })
     }
 
+    /// Whether the answers to the open round already show that a replica must stop because of a skipped entry.
+    pub(super) fn has_contradiction(&self) -> bool {
+        let observations = self.open.as_ref().map_or(&[][..], |round| &round.observations);
+        observations.iter().any(|own| self.skips.contradiction(own, observations).is_some())
+    }
+
     /// Judges the open round.
     pub(super) fn close(&mut self, roster: &mut Roster) -> Vec<Divergence> {
         let Some(round) = self.open.take() else { return Vec::new() };
@@ -268,7 +274,10 @@ impl Reference {
         let has_diverged_itself = agreed.is_some_and(|agreed| (vote.last_skip..index).contains(&agreed));
         let has_matched_since_skip =
             roster.release(release).is_some_and(|own| (vote.last_skip..index).contains(&own.matched_at));
-        if own_age > other_age && self.is_verified && has_diverged_itself && has_matched_since_skip {
+        // If the older release has two states itself, the newer one may have restored the wrong one.
+        let is_undisputed =
+            self.is_verified && roster.digest_stops(&self.release).all(|at| Some(at) < agreed);
+        if own_age > other_age && is_undisputed && has_diverged_itself && has_matched_since_skip {
             roster.release_mut(release).blocked_at = Some(index);
         }
         let after = agreed.unwrap_or_default();

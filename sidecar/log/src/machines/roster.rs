@@ -297,6 +297,12 @@ impl Roster {
         &self.stops
     }
 
+    /// The indexes at which replicas of this release were stopped for their digests.
+    pub(super) fn digest_stops(&self, release: &str) -> impl Iterator<Item = Index> {
+        let own = self.stops.iter().filter(move |stop| stop.replica.release == release);
+        own.filter(|stop| stop.cause == Cause::Digest).map(|stop| stop.index)
+    }
+
     /// The releases that may not start.
     pub fn blocked_releases(&self) -> impl Iterator<Item = &str> {
         self.releases.iter().filter(|(_, release)| release.blocked_at.is_some()).map(|(id, _)| id.as_str())
@@ -458,8 +464,12 @@ impl Roster {
 
     /// Lets a release start whatever its tests and digests have shown.
     pub(super) fn accept(&mut self, id: &str) {
+        let has_differed = self.digest_stops(id).next().is_some() || self.blocked_at(id).is_some();
         let release = self.release_mut(id);
-        (release.scheme, release.min_scheme) = (release.number, release.number);
+        // Any other stop says nothing about the digests, which must stay comparable with those of other releases.
+        if has_differed {
+            (release.scheme, release.min_scheme) = (release.number, release.number);
+        }
         (release.is_tested, release.blocked_at) = (true, None);
         self.stops.retain(|stop| stop.replica.release != id);
         self.releases.values_mut().for_each(|release| release.unconfirmed = None);

@@ -181,7 +181,9 @@ impl Host {
         if let Some(round) = &comparisons.open {
             let timeout = ROUND_TIMEOUT.saturating_add(comparisons.cost.saturating_mul(2));
             let is_late = age(&mut self.round, round.id, view.now) >= timeout;
-            return (is_late && !self.sessions.is_empty()).then_some(MachineAction::CloseRound(round.id));
+            // A replica waits at a skipped entry only for a while, so one that is silent must not delay its verdict.
+            let is_decided = is_late || comparisons.has_contradiction();
+            return (is_decided && !self.sessions.is_empty()).then_some(MachineAction::CloseRound(round.id));
         }
         // One digest that a busy node has delayed must not suspend the comparisons for the rest of a rollout.
         let pause = comparisons.cost.min(self.earlier_cost).saturating_mul(PAUSE_PER_COST);

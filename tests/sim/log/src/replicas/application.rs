@@ -47,6 +47,10 @@ impl Release {
         Release { number: 0, sdk, types: 1, operations: 1, digest_scheme: 0, flaw: None }
     }
 
+    pub(super) fn id(&self) -> String {
+        format!("release{}", self.number)
+    }
+
     pub(super) fn query(&self, commands: Commands) -> Query {
         let item = match commands {
             Commands::WholeLog => return Query { items: Vec::new() },

@@ -241,6 +241,8 @@ impl Environment {
                     is_wrong || is_outvoted || release.changes_commands() || *has_inherited_flaw,
                 )
             }
+            // For the members, this run looks exactly like one in which the entry was applied and acknowledged.
+            Cause::SkippedUnconfirmed if self.evidence.is_undecidable(index) => (None, true),
             Cause::Skipped | Cause::SkippedUnconfirmed => {
                 (Some(Situation::StoppedBySkip), accepted.contains(&index) && rejected.contains(&index))
             }

@@ -24,6 +24,8 @@ pub(super) struct Evidence {
     /// The entries that some `apply` has accepted, and those that some `apply` has rejected.
     pub(super) accepted: BTreeSet<Index>,
     pub(super) rejected: BTreeSet<Index>,
+    /// The entries that a replica was about to execute when its stream ended. No member can know whether it has applied them.
+    pub(super) in_flight: BTreeSet<Index>,
     /// Whether a correct release has restored a state that is wrong. Nobody can then tell which replicas are right.
     pub(super) has_inherited_flaw: bool,
     pub(super) broken_snapshots: BTreeSet<Digest>,
@@ -52,12 +54,18 @@ impl Evidence {
         ledger.included.iter().any(|included| included.was_skipped && self.accepted.contains(&included.index))
     }
 
+    /// Whether the entry is invalid, and a replica has left without being able to say so.
+    pub(super) fn is_undecidable(&self, index: Index) -> bool {
+        self.in_flight.contains(&index) && !self.accepted.contains(&index)
+    }
+
     /// Forgets what a restore has undone.
     pub(super) fn truncate(&mut self, last: Index) {
         self.input.retain(|index| *index <= last);
         self.input_through = self.input_through.min(last);
         self.streams.retain(|_, first| *first <= last);
-        for indexes in [&mut self.required, &mut self.erasures, &mut self.accepted, &mut self.rejected] {
+        let Evidence { required, erasures, accepted, rejected, in_flight, .. } = self;
+        for indexes in [required, erasures, accepted, rejected, in_flight] {
             indexes.retain(|index| *index <= last);
         }
     }

@@ -159,6 +159,11 @@ impl World {
                 let query = Some(replica.release.query(env.plan.commands));
                 env.propose(on_machine(MachineAction::Update(Change { query, ..Change::default() })), true);
             }
+            if cause == Cause::SkippedUnconfirmed && env.evidence.is_undecidable(index) {
+                let accept_release = Some(replica.release.id());
+                let change = Change { accept_release, ..Change::default() };
+                env.propose(on_machine(MachineAction::Update(change)), true);
+            }
             self.end_process(number);
         } else if env.fails(Situation::PodCrashes, 1) {
             self.end_process(number);

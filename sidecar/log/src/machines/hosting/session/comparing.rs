@@ -1,11 +1,12 @@
 //! A replica's part in the rounds of comparison, and what follows when it skips an entry as invalid.
 
-use super::{Session, Task};
+use super::{Pending, Session, Task};
 use crate::entry::LogEntry;
 use crate::history::Range;
 use crate::machines::comparison::Comparisons;
 use crate::machines::hosting::View;
 use crate::machines::hosting::protocol::{Instruction, Method, Report, Step};
+use crate::machines::skips::Skips;
 use crate::machines::{Cause, EventKind, Fingerprint, Observation, Standing, Stop};
 use crate::types::{Index, Instant};
 use alloc::collections::BTreeSet;
@@ -83,6 +84,11 @@ impl Comparing {
 
     pub(super) fn is_held(&self) -> bool {
         self.held_at.is_some()
+    }
+
+    /// The first entry that the replica has skipped, although others are known to have applied it.
+    pub(super) fn skipped_command(&self, known: &Skips) -> Option<Index> {
+        self.skipped.iter().copied().find(|index| known.was_applied(*index))
     }
 
     /// Makes the replica ask for a round, since its digests may have just become comparable.
@@ -197,12 +203,17 @@ impl Session {
     /// Records what the replica has probably applied, when its stream ends. A program may propose a new command and exit before the
     /// next round, and after a rollback the old release would then skip that command unopposed.
     ///
-    /// The last entries that were sent may not have been executed. That matters only if they are invalid, so for a replica that has
-    /// rejected an entry, the range ends at `answered`, the position of the replica's last answer.
+    /// A replica executes nothing that follows an unanswered probe. The last entries before that may not have been executed either.
+    /// That matters only if they are invalid, so for a replica that has rejected an entry, the range ends at `answered`, the position
+    /// of the replica's last answer.
     pub(super) fn note_unconfirmed(&mut self, answered: Index) {
         let after = self.comparing.skipped.last().copied().unwrap_or(self.comparing.after);
         let mut through =
             if self.comparing.has_rejected { answered.min(self.last_input) } else { self.last_input };
+        let is_probe = |pending: &&Pending| matches!(pending.task, Task::Probe(_) | Task::Compare { .. });
+        if let Some(unanswered) = self.pending.values().find(is_probe) {
+            through = through.min(unanswered.index);
+        }
         if let Some(stop) = &self.stop {
             through = if stop.cause.is_divergence() { after } else { through.min(stop.index.previous()) };
         }
@@ -258,6 +269,14 @@ impl Session {
         let can_be_stopped =
             self.spec.has_digest && self.spec.may_save && self.has_peers(view) && !view.is_cut_off;
         can_be_stopped && waited < VERDICT_TIMEOUT && self.comparing.first_round.is_none_or(is_open)
+    }
+
+    /// Whether the state may lack a command of another release. A checkpoint of it would displace those that are right.
+    pub(super) fn may_lack_a_command(&self, view: &View<'_>) -> bool {
+        let Some(machine) = view.machine() else { return false };
+        let is_open = |index: &Index| !machine.record.comparisons.skips.is_judged(*index);
+        self.comparing.skipped.last().is_some_and(is_open)
+            && machine.roster().running().any(|(listed, _)| listed.name.release != self.spec.name.release)
     }
 
     /// The entries that all replicas have skipped, and that this one must therefore skip too.

@@ -175,7 +175,7 @@ impl Session {
         }
         self.reviewed = record.cloned();
         self.joining.is_joined = false;
-        let Some(Record { input, roster, .. }) = record.map(Arc::as_ref) else {
+        let Some(Record { input, roster, comparisons, .. }) = record.map(Arc::as_ref) else {
             self.needs_admission = false;
             return;
         };
@@ -203,6 +203,10 @@ impl Session {
         // A replica that has passed its checks keeps running until it differs itself.
         if let Some(index) = roster.blocked_at(&name.release).filter(|_| !self.spec.is_started) {
             self.stop_because(Cause::Blocked, index);
+        }
+        // A round may have closed without this replica's answer.
+        if let Some(index) = self.comparing.skipped_command(&comparisons.skips) {
+            self.stop_because(Cause::Skipped, index);
         }
     }
 

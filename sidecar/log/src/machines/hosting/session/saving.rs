@@ -136,7 +136,7 @@ impl Session {
                 let unsaved = self.unsaved(newest, view);
                 let is_wanted =
                     self.is_scheduled(unsaved, view.now) || unsaved > 0 && self.delays_purge(newest, view);
-                is_wanted && self.is_saver(view)
+                is_wanted && self.is_saver(view) && !self.may_lack_a_command(view)
             }
         };
         if is_due && !self.awaits_test(view) { self.begin_save(view) } else { None }

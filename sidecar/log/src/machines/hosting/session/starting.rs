@@ -18,7 +18,7 @@ const MAX_RESTORE_FOR_TEST: Duration = Duration::from_secs(3);
 /// A start fails after this many attempts to save the first checkpoint.
 const FIRST_SAVE_ATTEMPTS: u32 = 3;
 /// The number of tests that try to restore a checkpoint. It may just have been replaced, or the release may be unable to read it.
-const LINK_ATTEMPTS: u32 = 3;
+const LINK_ATTEMPTS: usize = 3;
 const TEST_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
@@ -37,7 +37,7 @@ pub(super) struct Starting {
     is_tested: bool,
     test_not_before: Option<Instant>,
     /// The number of tests that could not restore their checkpoint.
-    failed_links: u32,
+    failed_links: usize,
 }
 
 impl Session {
@@ -245,7 +245,9 @@ impl Session {
             let origin = view.machine().and_then(|machine| machine.record.origins.get(&listed.index));
             origin.is_some_and(|origin| origin.fingerprint.is_some())
         };
-        let checkpoint = view.listed().iter().rfind(has_digest).filter(|_| is_resumed).copied();
+        // Each attempt takes another checkpoint, since the newest may be unreadable.
+        let mut candidates = view.listed().iter().rev().filter(has_digest).cycle();
+        let checkpoint = candidates.nth(self.starting.failed_links).filter(|_| is_resumed).copied();
         self.remember_origin(checkpoint, view);
         Some(self.ask(Task::Test(checkpoint), Instruction::Test(checkpoint), view.now))
     }

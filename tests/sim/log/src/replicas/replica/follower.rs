@@ -88,9 +88,8 @@ impl Replica {
             Some(_) if self.is_stored => State::Stored,
             Some(_) => State::Initial,
         };
-        let release = format!("release{}", self.release.number);
         Spec {
-            name: ReplicaName { id: self.id, pod: self.place.name.clone(), release },
+            name: ReplicaName { id: self.id, pod: self.place.name.clone(), release: self.release.id() },
             query: self.release.query(env.plan.commands),
             tombstones: Vec::new(),
             state,
@@ -108,10 +107,28 @@ impl Replica {
     /// Ends the stream. The instructions that were not executed are lost.
     pub(crate) fn disconnect(&mut self, member: &mut Member, env: &mut Environment) {
         if let Some(key) = self.follower.stream.take() {
+            if self.follower.skip.is_none() {
+                self.note_entries_in_flight(key, member, env);
+            }
             member.close(key, env.now);
         }
         (self.follower.batch, self.follower.skip) = (None, None);
         self.follower.reopen_at = env.within(LONGEST_BACKOFF);
+    }
+
+    /// Records the entries that the replica would have executed next, without a word to its member.
+    fn note_entries_in_flight(&self, key: u32, member: &mut Member, env: &mut Environment) {
+        let rest = self.follower.batch.iter().flat_map(|batch| &batch.entries);
+        env.evidence.in_flight.extend(rest.map(|(index, _)| *index));
+        while let Some(Message::Instruction(id, instruction)) = member.receive(key) {
+            match instruction {
+                Instruction::Apply { entries, .. } => {
+                    env.evidence.in_flight.extend(entries.iter().map(|(index, _)| *index));
+                }
+                Instruction::Probe | Instruction::Compare(_) if id != 0 => break,
+                _ => {}
+            }
+        }
     }
 
     /// Sends a report, and opens the stream again if that fails.
