@@ -452,9 +452,10 @@ async fn random_requests_fail_only_with_a_reason() {
     assert!(local * 10 < judged, "{local} calls of {judged} ended before their answer");
     // The random messages were useful: every request succeeded at least once, and failed for many reasons.
     let silent = methods.iter().map(|method| method.path.path()).filter(|path| !done.contains(path));
-    // Except for two: a random state never matches the announced one, and a queue's options are hardly ever all valid.
-    let is_exception =
-        |path: &&str| path.ends_with("Checkpoints/SaveCheckpoint") || path.ends_with("Queues/CreateQueue");
+    // Except for three: a random state never matches the announced one, a queue's options are hardly ever all valid, and a
+    // report needs an open stream of its replica.
+    let exceptions = ["Checkpoints/SaveCheckpoint", "Queues/CreateQueue", "Machines/ReportReplica"];
+    let is_exception = |path: &&str| exceptions.iter().any(|name| path.ends_with(name));
     let silent: Vec<_> = silent.filter(|path| !is_exception(path)).collect();
     assert!(silent.is_empty(), "never carried out: {silent:?}");
     assert!(reasons.len() >= 12, "{reasons:?}");
