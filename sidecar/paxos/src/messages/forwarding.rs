@@ -48,4 +48,6 @@ pub enum ForwardOutcome {
     SessionOpened(SessionId),
     /// The leader took the command under that ballot and never proposed it: nothing was appended.
     Rejected(String),
+    /// The leader took the command, and stepped down before it had proposed it: the next leader can have it.
+    Returned,
 }

@@ -48,7 +48,7 @@ impl Size {
 }
 
 /// One or more commands with the same origin.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Group {
     commands: Vec<Command>,
     size: Size,

@@ -22,6 +22,7 @@ mod membership;
 mod queues;
 mod recovery;
 mod removed_reads;
+mod retries;
 mod rules;
 mod slow_disks;
 mod slow_links;

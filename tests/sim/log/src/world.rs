@@ -24,6 +24,7 @@ use crate::invariants::agreement::Agreement;
 use crate::invariants::chosen::Chosen;
 use crate::invariants::complete_promises::CompletePromises;
 use crate::invariants::counters::Counters;
+use crate::invariants::early_failures;
 use crate::invariants::lost_tails::LostTails;
 use crate::invariants::promises::Promises;
 use crate::invariants::proposals::Proposals;
@@ -129,6 +130,7 @@ pub struct World {
     pub(crate) names: RequestIds,
     pub(crate) trims: Trims,
     pub(crate) stickiness: LeaderStickiness,
+    pub(crate) failure_cause: early_failures::Cause,
     pub(crate) snapshots: Snapshots,
     /// The version on which each membership change is based, by its request.
     pub(crate) planned: BTreeMap<RequestId, u64>,
@@ -171,6 +173,7 @@ impl World {
             names: RequestIds::default(),
             trims: Trims::new(setup.volume),
             stickiness: LeaderStickiness::default(),
+            failure_cause: early_failures::Cause::None,
             snapshots: Snapshots::default(),
             planned: BTreeMap::new(),
         }
@@ -475,6 +478,7 @@ impl World {
         if let Some(wall) = wall {
             node.set_wall_clock(wall);
         }
+        self.failure_cause = early_failures::Cause::of(&input);
         node.handle(local, input);
         self.drain_outputs(id)
     }

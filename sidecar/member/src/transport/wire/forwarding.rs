@@ -11,6 +11,9 @@ use synod_paxos::{Incarnation, Index, RequestId, SessionId};
 use synod_proto::peer::v1 as peer;
 use synod_proto::peer::v1::forward_reply::Outcome;
 
+/// The text of `rejected` that stands for [`ForwardOutcome::Returned`]. It is part of the protocol: every version sends it.
+const RETURNED: &str = "leadership moved";
+
 impl OnWire for Forward {
     type Wire = peer::Forward;
 
@@ -118,6 +121,7 @@ fn outcome_to_wire(outcome: &ForwardOutcome) -> Outcome {
         }
         ForwardOutcome::SessionOpened(session) => Outcome::SessionOpened(session.0),
         ForwardOutcome::Rejected(why) => Outcome::Rejected(why.clone()),
+        ForwardOutcome::Returned => Outcome::Rejected(RETURNED.to_owned()),
     }
 }
 
@@ -129,6 +133,7 @@ fn outcome_from_wire(wire: Outcome) -> Result<ForwardOutcome, Malformed> {
             duplicate: m.repeat,
         },
         Outcome::SessionOpened(session) => ForwardOutcome::SessionOpened(SessionId(session)),
+        Outcome::Rejected(why) if why == RETURNED => ForwardOutcome::Returned,
         Outcome::Rejected(why) => ForwardOutcome::Rejected(why),
     })
 }

@@ -1,27 +1,29 @@
 //! Clients' calls: queued here, then forwarded to the leader or proposed, and answered when they are applied.
 //!
 //! ```text
-//!   Queued --a leader is known--> Forwarded{ballot}  --applied--> answered
-//!     |  ^                            |  (or refused by the leader: back to Queued, it was never proposed)
-//!     |  +----------------------------+
-//!     +--this member leads--> in its queue --> Proposed{ballot, slot} --applied--> answered
+//!   Queued --another member leads--> Forwarded{ballot} --applied--> answered
+//!     |                                  +--that leader steps down before it proposes--> Returned(ballot)
+//!     +--this member leads--> Waiting(ballot) --> Proposed(ballot) --applied--> answered
+//!
+//!   Forwarded, Returned or Proposed --the LeaderStart of a higher ballot is applied--> Queued
 //! ```
 //!
-//! A call is forwarded under one ballot only, and the leader takes each forwarded call of a peer once. So after a
-//! LeaderStart of a higher ballot, a call that is not applied certainly never will be (docs: design/consensus.md,
-//! "Settling earlier requests"). The leader takes the calls in order. If a client cancels a forwarded call, it is still
-//! resent until the leader takes it, since the calls after it would wait forever otherwise.
+//! A call is passed to one leadership at a time, and the leader takes each forwarded call of a peer once. So after a
+//! LeaderStart of a higher ballot, a call that is not applied certainly never will be, and is retried (docs:
+//! design/consensus.md, "Settling earlier requests"). The leader takes the calls in order. If a client cancels a
+//! forwarded call, it is still resent until the leader takes it, since the calls after it would wait forever otherwise.
 //!
 //! A call is a [`Group`] of commands, and is known by the request id of the first.
 
 mod forwarding;
+mod retries;
 
 use crate::bounds::{Bounds, REQUEST_ITEMS};
 use crate::io::{Notice, Output, Rejection};
 use crate::log::{Command, CommandOutcome, Operation, Origin, Reply, SettingsError};
 use crate::messages::{ForwardOutcome, ForwardReply};
 use crate::node::Node;
-use crate::node::group::{self, Group, Size};
+use crate::node::group::{self, Group};
 use crate::node::proposer::batches::{PendingCommands, QueuedGroup};
 use crate::node::proposer::window_budget::WindowBudget;
 use crate::node::shared::Shared;
@@ -44,6 +46,8 @@ enum Stage {
     Waiting(Ballot),
     /// Sent to the leader under this ballot, with this sequence number.
     Forwarded { ballot: Ballot, sequence: u64 },
+    /// Forwarded to the leader under this ballot, which has stepped down without proposing it.
+    Returned(Ballot),
     /// Proposed by this member.
     Proposed(Ballot),
 }
@@ -52,9 +56,11 @@ enum Stage {
 struct OwnGroup {
     /// The id of each command.
     requests: Vec<RequestId>,
-    /// The commands, unless they are in this leader's queue or in one of its batches.
-    group: Option<Group>,
-    size: Size,
+    /// The commands as the client sent them. A leader gets a copy, because it rewrites fences and times, and strips
+    /// the entries of appends that it expects to fail.
+    group: Group,
+    /// The position in the order of arrival, which a retry keeps.
+    arrival: u64,
     stage: Stage,
 }
 
@@ -81,6 +87,10 @@ pub(crate) struct Appends {
     groups: BTreeMap<RequestId, OwnGroup>,
     /// The number of their commands.
     commands: usize,
+    /// The number of groups that have arrived.
+    arrivals: u64,
+    /// The ballot of every group that is not in stage Queued.
+    dispatched_under: Option<Ballot>,
     /// Requests in stage Queued, oldest first. Cancelled ones are skipped when they reach the front.
     queued: VecDeque<RequestId>,
     /// The ballot under which commands are forwarded, and how many were.
@@ -104,9 +114,10 @@ impl Appends {
     }
 
     fn add(&mut self, requests: Vec<RequestId>, group: Group) {
-        let (first, size) = (group.origin().request, group.size());
+        let first = group.origin().request;
+        self.arrivals += 1;
         self.commands += requests.len();
-        self.groups.insert(first, OwnGroup { requests, group: Some(group), size, stage: Stage::Queued });
+        self.groups.insert(first, OwnGroup { requests, group, arrival: self.arrivals, stage: Stage::Queued });
         self.queued.push_back(first);
     }
 
@@ -145,7 +156,7 @@ impl Appends {
     fn abandon(&mut self, request: RequestId, own: &OwnGroup) {
         inject!(CancelledForwardBlocks, return);
         let Some(sequence) = self.sequence_of(own) else { return };
-        let Some(command) = own.group.as_ref().map(Group::encode) else { return };
+        let command = own.group.encode();
         self.abandoned_bytes += command.len();
         self.abandoned.insert(sequence, (request, command));
         self.abandoned_sequences.insert(request, sequence);
@@ -186,34 +197,9 @@ impl Appends {
         if !self.is_forwarding_under(leader) || self.in_flight.is_empty() {
             return true;
         }
-        let bytes = self.groups.get(&request).map_or(0, |own| own.size.payload_bytes);
+        let bytes = self.groups.get(&request).map_or(0, |own| own.group.size().payload_bytes);
         let overhead = self.in_flight_commands * REQUEST_ITEMS * bounds.item;
         self.in_flight_bytes + overhead + bytes <= bounds.pipeline
-    }
-
-    /// Answers forwarded and proposed commands with `rejection`, because a snapshot replaced the slots that may
-    /// contain them.
-    pub(crate) fn reject_in_flight(&mut self, shared: &mut Shared, rejection: &Rejection) {
-        let is_in_flight = |stage| matches!(stage, Stage::Forwarded { .. } | Stage::Proposed(_));
-        for request in self.requests_in_stage(is_in_flight) {
-            if let Some(own) = self.remove(request) {
-                self.abandon(request, &own);
-                own.reject(shared, rejection);
-            }
-        }
-    }
-
-    /// Settles the commands that were proposed or forwarded under a ballot below `ballot`, whose LeaderStart is
-    /// applied. Those that are not applied by now never will be. They are answered as not appended, and Synod
-    /// does not send them again.
-    pub(crate) fn resolve_earlier_ballots(&mut self, shared: &mut Shared, ballot: Ballot) {
-        let is_settled = |stage| match stage {
-            Stage::Queued | Stage::Waiting(_) => false,
-            Stage::Forwarded { ballot: under, .. } | Stage::Proposed(under) => under < ballot,
-        };
-        for request in self.requests_in_stage(is_settled) {
-            self.reject(shared, request, &Rejection::NoLeader);
-        }
     }
 
     /// Answers all commands, because this member is no longer active.
@@ -222,18 +208,12 @@ impl Appends {
         self.commands = 0;
         for own in core::mem::take(&mut self.groups).into_values() {
             let rejection = match own.stage {
-                Stage::Queued | Stage::Waiting(_) => Rejection::NotActive(lifecycle.clone()),
+                Stage::Queued | Stage::Waiting(_) | Stage::Returned(_) => {
+                    Rejection::NotActive(lifecycle.clone())
+                }
                 Stage::Forwarded { .. } | Stage::Proposed(_) => Rejection::OutcomeUnknown,
             };
             own.reject(shared, &rejection);
-        }
-    }
-
-    /// Puts a command that was never proposed back into the queue, for the next leader.
-    fn requeue(&mut self, request: RequestId) {
-        if let Some(own) = self.groups.get_mut(&request) {
-            own.stage = Stage::Queued;
-            self.queued.push_back(request);
         }
     }
 
@@ -263,17 +243,6 @@ impl Appends {
     fn reject(&mut self, shared: &mut Shared, request: RequestId, rejection: &Rejection) {
         if let Some(own) = self.remove(request) {
             own.reject(shared, rejection);
-        }
-    }
-
-    /// Only for a mutant: sends a command that may have been proposed to another leader.
-    #[cfg_attr(not(feature = "mutants"), allow(dead_code))]
-    fn requeue_forwarded(&mut self, leader: Ballot) {
-        for (request, own) in &mut self.groups {
-            if matches!(own.stage, Stage::Forwarded { ballot, .. } if ballot != leader) {
-                own.stage = Stage::Queued;
-                self.queued.push_back(*request);
-            }
         }
     }
 }
@@ -375,13 +344,15 @@ impl Node {
     }
 
     /// Passes queued commands to the leader, on whatever member it is. They are held while no leader is known or
-    /// reachable, because a command that was sent once is never sent to another leader.
+    /// reachable, because a command that was sent cannot go to another leader until the log has settled it.
     pub(crate) fn dispatch_queued(&mut self, now: Instant) {
         let Some(leader) = self.election.leader else { return };
         if leader.member != self.shared.me && !self.is_leader_reachable(now, leader) {
             return;
         }
-        inject!(Reforwarded, self.appends.requeue_forwarded(leader));
+        if !self.appends.switch_to(leader) {
+            return;
+        }
         let bounds = self.shared.bounds;
         let is_remote = leader.member != self.shared.me;
         while let Some(&request) = self.appends.queued.front() {
@@ -397,7 +368,7 @@ impl Node {
             // A request without a command was cancelled while it was queued.
             let Some(own) = self.appends.groups.get_mut(&request) else { continue };
             own.stage = Stage::Waiting(leader);
-            let Some(group) = own.group.take() else { unreachable!("a queued group has its commands") };
+            let group = own.group.clone();
             if !self.enqueue(QueuedGroup { group, forwarded: false }) {
                 self.appends.reject(&mut self.shared, request, &Rejection::Backpressure);
             }
@@ -468,15 +439,12 @@ impl Node {
 
     /// Returns the queue of an ended leadership to its senders, since it was never proposed.
     pub(crate) fn return_queued_commands(&mut self, ballot: Ballot, queue: PendingCommands) {
-        for QueuedGroup { group, forwarded } in queue.into_groups() {
-            let origin = group.origin();
-            if forwarded {
-                self.reject_forward(origin, ballot, "leadership moved");
-            } else if let Some(own) = self.appends.groups.get_mut(&origin.request) {
-                own.group = Some(group);
-                self.appends.requeue(origin.request);
-            }
+        for queued in queue.into_groups().iter().filter(|queued| queued.forwarded) {
+            let Origin { member, incarnation, request } = queued.group.origin();
+            let outcome = ForwardOutcome::Returned;
+            self.shared.send(member, ForwardReply { request, incarnation, ballot, outcome });
         }
+        self.appends.requeue(|stage| matches!(stage, Stage::Waiting(_)));
     }
 
     /// Drops a command that its client cancelled. It is certainly not appended if it was not proposed yet;
@@ -491,10 +459,11 @@ impl Node {
             }
             Stage::Waiting(_) => {
                 if let Some(proposer) = self.proposer.as_mut() {
-                    proposer.queue.cancel(request, own.size);
+                    proposer.queue.cancel(request, own.group.size());
                 }
                 Rejection::NoLeader
             }
+            Stage::Returned(_) => Rejection::NoLeader,
             Stage::Forwarded { .. } | Stage::Proposed(_) => {
                 self.appends.abandon(request, &own);
                 Rejection::OutcomeUnknown

@@ -133,6 +133,6 @@ impl Node {
             let epoch = self.shared.state().fencing_epoch();
             self.shared.emit_notice(Notice::Leading { ballot, epoch });
         }
-        self.appends.resolve_earlier_ballots(&mut self.shared, ballot);
+        self.appends.retry_earlier_ballots(&mut self.shared, ballot);
     }
 }

@@ -7,7 +7,7 @@
 
 use super::catch_up_rate::RateLimiter;
 use super::window::{CatchUpRequest, ReceiveWindow};
-use crate::io::{Notice, Output, Rejection};
+use crate::io::{Notice, Output};
 use crate::log::{DecodeError, SnapshotPoint, SystemState, limits};
 use crate::messages::{SnapshotChunk, SnapshotRequest, Window};
 use crate::node::Node;
@@ -457,7 +457,7 @@ impl Node {
         inject!(SnapshotWithoutSessions, *system.tamper().sessions = Default::default());
         inject!(SnapshotWithoutConfiguration, system.tamper().configurations.forget_pending(slot));
         inject!(SessionOutcomeLost, system.tamper().sessions.drop_one_outcome());
-        let index = system.last_index();
+        let (index, highest_ballot) = (system.last_index(), system.highest_ballot());
         // The snapshot's log time corresponds to now: it includes the time that passed here since the last
         // batch.
         self.log_time_seen = Some(self.clock);
@@ -477,8 +477,7 @@ impl Node {
         self.catch_up.note_installed();
         self.shared.emit_notice(Notice::Installed { slot, from });
         self.shared.output(Output::Installed { slot, index });
-        // The outcomes of commands in the skipped slots cannot be determined here.
-        self.appends.reject_in_flight(&mut self.shared, &Rejection::OutcomeUnknown);
+        self.appends.note_installed(&mut self.shared, highest_ballot);
         self.reads.complete_ready(&mut self.shared);
         self.advance();
     }

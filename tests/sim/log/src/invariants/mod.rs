@@ -23,6 +23,7 @@
 //! | an installed snapshot is the whole state, the same bytes everywhere | `snapshots` | docs: design/protocol.md, "Snapshots", install |
 //! | an install keeps votes above its slot | `votes` | docs: design/protocol.md, "Snapshots", install |
 //! | a batch after a higher LeaderStart adds nothing | `epochs` | docs: design/consensus.md, "Settling earlier requests" |
+//! | a change of leader alone fails no command before its deadline | `early_failures` | docs: design/protocol.md, "Leader", 7 |
 //! | a slot record that was lost prevents promises until it heals | `outgoing` | docs: design/protocol.md, "Integrity" |
 //! | a subscriber's stream has no gap and no duplicate | `stream` | docs: reference/reliability.md, fault 43 |
 
@@ -30,6 +31,7 @@ pub mod agreement;
 pub mod chosen;
 pub mod complete_promises;
 pub mod counters;
+pub mod early_failures;
 pub mod epochs;
 pub mod leases;
 pub mod lost_tails;

@@ -2,7 +2,7 @@
 
 use crate::coverage::Rule;
 use crate::faults::Fault;
-use crate::invariants::{epochs, leases, memory, outgoing, stream, votes};
+use crate::invariants::{early_failures, epochs, leases, memory, outgoing, stream, votes};
 use crate::member::PendingRead;
 use crate::oracle::Outcome;
 use crate::violation::{Violation, violation};
@@ -31,6 +31,7 @@ impl World {
             applied |= matches!(output, Output::Applied(_));
             self.handle_output(id, output)?;
         }
+        self.failure_cause = early_failures::Cause::None;
         self.schedule_wake(id);
         self.start_searches(id);
         self.check(id, applied)?;
@@ -111,7 +112,10 @@ impl World {
             Output::Applied(applied) => self.handle_applied(id, &applied)?,
             Output::Installed { slot, index } => self.handle_installed(id, slot, index)?,
             Output::Trimmed { slot, index } => self.handle_trimmed(id, slot, index)?,
-            Output::CommandReply { request, outcome } => self.complete(id, request, outcome)?,
+            Output::CommandReply { request, outcome } => {
+                self.failure_cause.check((id, request), &outcome, || self.member_state(id))?;
+                self.complete(id, request, outcome)?;
+            }
             Output::ReadReady { request, outcome } => {
                 let outcome = outcome.map_or_else(Outcome::Rejected, Outcome::Read);
                 self.respond(id, request, &outcome)?;
@@ -129,6 +133,11 @@ impl World {
             }
         }
         Ok(())
+    }
+
+    fn member_state(&self, id: MemberId) -> Option<MemberState> {
+        let member = self.members.get(&id)?;
+        Some(member.node.as_ref()?.status(member.clock.local_time(self.now)).state)
     }
 
     fn handle_persist(&mut self, id: MemberId, batch: WriteBatch) -> Result<(), Violation> {
@@ -158,6 +167,7 @@ impl World {
     fn handle_installed(&mut self, id: MemberId, slot: Slot, index: Index) -> Result<(), Violation> {
         self.trace.line(self.now, || format!("{id:?} installs a snapshot at {slot:?}, {index:?}"));
         self.coverage.count_rule(Rule::Installed);
+        self.failure_cause = early_failures::Cause::Snapshot;
         if let Some(member) = self.members.get_mut(&id) {
             if let Some(node) = &member.node {
                 self.snapshots.check_installed(id, slot, node)?;

@@ -5,7 +5,6 @@ use crate::bounds::{ITEM_BYTES, REQUEST_ITEMS};
 use crate::io::Rejection;
 use crate::log::Reply;
 use crate::messages::{Forward, ForwardOutcome, ForwardReply, ForwardsTaken};
-use crate::node::group::Group;
 use crate::node::shared::Shared;
 use crate::types::{Ballot, Instant, RequestId};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -48,14 +47,13 @@ impl Appends {
             return self.reject(shared, request, &Rejection::Backpressure);
         }
         let Some(own) = self.groups.get_mut(&request) else { return };
-        let Some(group) = &own.group else { unreachable!("a queued group has its commands") };
         let sequence = match self.forwarded {
             Some((ballot, sequence)) if ballot == leader => sequence + 1,
             _ => 1,
         };
         self.forwarded = Some((leader, sequence));
         own.stage = Stage::Forwarded { ballot: leader, sequence };
-        let (command, commands) = (group.encode(), own.requests.len());
+        let (command, commands) = (own.group.encode(), own.requests.len());
         self.in_flight.push_back(InFlight { sequence, bytes: command.len(), commands, sent: now });
         self.in_flight_commands += commands;
         self.in_flight_bytes += command.len();
@@ -88,7 +86,7 @@ impl Appends {
     /// once.
     fn resend(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, timeout: Duration) {
         let Some(leader) = leader else { return };
-        // A command is never sent to a second leader: both might propose it.
+        // A second leader gets a command only once the log has settled it: both might propose it.
         if leader.member == shared.me || !self.is_forwarding_under(leader) {
             return;
         }
@@ -110,9 +108,7 @@ impl Appends {
             if let Some(sequence) = self.sequence_of(own)
                 && late.contains(&sequence)
             {
-                again.extend(
-                    own.group.as_ref().map(Group::encode).map(|command| (sequence, *request, command)),
-                );
+                again.push((sequence, *request, own.group.encode()));
             }
         }
         again.sort_unstable_by_key(|(sequence, _, _)| *sequence);
@@ -149,14 +145,16 @@ impl Appends {
         if self.is_forwarding_under(under) {
             self.note_request_accepted(request);
         }
-        let Some(own) = self.groups.get(&request) else { return };
-        let (Stage::Forwarded { ballot, .. }, Some(group)) = (own.stage, &own.group) else { return };
+        let Some(own) = self.groups.get_mut(&request) else { return };
+        let Stage::Forwarded { ballot, .. } = own.stage else { return };
+        let is_returned = outcome == ForwardOutcome::Returned;
+        inject!(ReturnedCommandFails, is_returned = false);
         match outcome {
             ForwardOutcome::Appended { first, last, duplicate } if own.requests.len() == 1 => {
                 self.complete(shared, request, [Ok(Reply::Appended { first, last, duplicate })]);
             }
             ForwardOutcome::Appended { first, last, .. } => {
-                if let Some(replies) = group.split_range(first, last) {
+                if let Some(replies) = own.group.split_range(first, last) {
                     self.complete(shared, request, replies.into_iter().map(Ok));
                 }
             }
@@ -164,16 +162,20 @@ impl Appends {
                 self.complete(shared, request, [Ok(Reply::SessionOpened(session))]);
             }
             // A late rejection by an earlier leader says nothing about the attempt in progress.
-            ForwardOutcome::Rejected(_) if ballot != under => {}
-            ForwardOutcome::Rejected(_) if leader == Some(ballot) && shared.space.quorum_full => {
-                self.reject(shared, request, &Rejection::QuorumFull);
+            ForwardOutcome::Rejected(_) | ForwardOutcome::Returned if ballot != under => {}
+            // The group waits for the next LeaderStart. A reply has no sequence number, so if the group were forwarded under
+            // this ballot again, a copy of this reply could be taken for the reply to that attempt.
+            ForwardOutcome::Rejected(_) | ForwardOutcome::Returned
+                if is_returned || leader > Some(ballot) =>
+            {
+                own.stage = Stage::Returned(ballot);
             }
-            // The leader's queue is full: the group was not proposed.
-            ForwardOutcome::Rejected(_) if leader == Some(ballot) => {
-                self.reject(shared, request, &Rejection::Backpressure);
+            // The leader has no space for the group, on the disks or in its queue.
+            ForwardOutcome::Rejected(_) | ForwardOutcome::Returned => {
+                let why =
+                    if shared.space.quorum_full { Rejection::QuorumFull } else { Rejection::Backpressure };
+                self.reject(shared, request, &why);
             }
-            // The group was not proposed, so it waits for the next leader.
-            ForwardOutcome::Rejected(_) => self.requeue(request),
         }
     }
 }
