@@ -66,6 +66,15 @@ impl Failure {
         self
     }
 
+    /// The same failure of an append that was never proposed, whatever its reason would leave open.
+    #[must_use]
+    pub fn before_append(mut self) -> Failure {
+        // A forgotten key or session says that an earlier attempt may have been appended.
+        let is_certain = self.reason() != crate::v1::Reason::Forgotten;
+        self.outcome = if is_certain { Outcome::NotAppended } else { Outcome::Unknown }.into();
+        self
+    }
+
     /// The same failure with a hint when to try again.
     #[must_use]
     pub fn retry_after(mut self, after: Duration) -> Failure {

@@ -27,8 +27,6 @@ pub type Result<T, E = Box<Failure>> = std::result::Result<T, E>;
 
 /// Retry hint when there is no leader.
 const NO_LEADER_RETRY_HINT: Duration = Duration::from_millis(50);
-/// Retry hint for an append that failed when the next leader took over: that leader accepts calls already.
-const NEW_LEADER_RETRY_HINT: Duration = Duration::from_millis(5);
 /// Retry hint while the log is demoted.
 const DEMOTED_RETRY_HINT: Duration = Duration::from_millis(250);
 /// Retry hint at a member that is behind.
@@ -368,15 +366,17 @@ impl From<ReadError> for Box<Failure> {
     }
 }
 
+/// An append that may have been proposed, and whose outcome this member has not learnt.
+pub fn unknown_append() -> Failure {
+    let message = "it may have been appended, even if a read does not show it yet, and a retry may append it twice unless \
+                   both have the same idempotency key or sequence number";
+    rejected(Reason::OutcomeUnknown, message).of_append()
+}
+
 /// An append that the core rejected.
 pub fn append_rejection(inner: &Rejection) -> Failure {
     match inner {
-        Rejection::OutcomeUnknown => {
-            let message = "whether it was appended is not known: retry if it has an idempotency key or a session; \
-                        otherwise a retry may append it twice, even if a read does not show it yet";
-            rejected(Reason::OutcomeUnknown, message)
-        }
-        Rejection::NoLeader => rejection(inner).retry_after(NEW_LEADER_RETRY_HINT),
+        Rejection::OutcomeUnknown => unknown_append(),
         Rejection::State(ApplyError::Compacted { first }) => {
             let message = format!(
                 "the condition cannot be checked, because entries before index {first} were removed: pass the index \
@@ -394,10 +394,7 @@ pub fn append_rejection(inner: &Rejection) -> Failure {
 pub fn append_error(error: &RequestError) -> Failure {
     match error {
         // The core received the append, and may have proposed it.
-        RequestError::Deadline => {
-            let message = "the deadline passed, and whether it was appended is not known";
-            rejected(Reason::OutcomeUnknown, message)
-        }
+        RequestError::Deadline => unknown_append(),
         RequestError::Rejected(inner) => append_rejection(inner),
         error => request_error(error),
     }

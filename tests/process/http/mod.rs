@@ -260,8 +260,7 @@ async fn exceeded_deadline_is_reported() {
     cluster.members[2].kill();
     let socket = &cluster.members[0].socket;
     let appended = curl(socket, "/v1/entries?timeout_ms=500", &["-d", "x"]).await;
-    let (status, reason) = appended.reason();
-    assert!(status == 503 && ["NO_LEADER", "OUTCOME_UNKNOWN"].contains(&reason), "{appended:?}");
+    assert!([(503, "NO_LEADER"), (424, "OUTCOME_UNKNOWN")].contains(&appended.reason()), "{appended:?}");
     assert!(appended.body["outcome"].is_string(), "{appended:?}");
     let tail = curl(socket, "/v1/tail?timeout_ms=500", &[]).await;
     assert!([(503, "NO_LEADER"), (504, "DEADLINE")].contains(&tail.reason()), "{tail:?}");

@@ -2,6 +2,7 @@
 //! one appends, reads a rejection, and follows the log across a killed leader.
 
 mod documented;
+mod http_retries;
 mod java_example;
 
 use crate::common::{Cluster, TIMEOUT, until};

@@ -113,12 +113,7 @@ impl<F: Future<Output = ResponseResult>> ResponseFuture<F> {
         if deadline.as_mut().poll(context).is_pending() {
             return Poll::Pending;
         }
-        let failure = if self.is_append {
-            let message = "the deadline passed, and whether it was appended is not known";
-            failure::rejected(Reason::OutcomeUnknown, message)
-        } else {
-            deadline::passed()
-        };
+        let failure = if self.is_append { failure::unknown_append() } else { deadline::passed() };
         Poll::Ready(Ok(of_append(failure).to_status().into_http()))
     }
 }

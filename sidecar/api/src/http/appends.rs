@@ -113,7 +113,9 @@ async fn submit(
             }
         }
     }
-    let response = service.append(&request.context, append).await?;
+    let has_identity = append.identity.is_some();
+    let response = service.append(&request.context, append).await;
+    let response = response.map_err(|failure| Problem::from(failure).with_identity(has_identity))?;
     json_response(&Encoded { shape: request.route.response, bytes: &response.encode_to_vec() })
 }
 

@@ -1,4 +1,7 @@
 //! Failures as `application/problem+json`, with the same reasons as over gRPC.
+//!
+//! Stock clients and proxies read only the status and `Retry-After`, so those two must say whether a request may be repeated
+//! (docs: design/api.md, "Statuses that clients repeat").
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
@@ -6,8 +9,8 @@ use axum::response::IntoResponse;
 use std::error::Error;
 use std::time::Duration;
 use synod_member::failure;
-use synod_proto::ErrorKind;
 use synod_proto::v1::{Failure, Outcome, Reason, Resource};
+use synod_proto::{ErrorKind, RetryClass};
 use tonic::{Code, Status};
 
 /// The failure reason of an HTTP response, for the metrics.
@@ -17,6 +20,18 @@ pub(crate) struct FailureReason(pub(crate) ErrorKind);
 /// The media type of a problem (RFC 9457).
 pub(super) const MEDIA_TYPE: &str = "application/problem+json";
 
+/// The status of an append that a retry might store twice. No other failure has it, and no stock client repeats it.
+const UNSAFE_TO_REPEAT: StatusCode = StatusCode::FAILED_DEPENDENCY;
+
+/// The statuses of failures that may pass by themselves.
+const TEMPORARY: [StatusCode; 5] = [
+    StatusCode::REQUEST_TIMEOUT,
+    StatusCode::TOO_MANY_REQUESTS,
+    StatusCode::SERVICE_UNAVAILABLE,
+    StatusCode::GATEWAY_TIMEOUT,
+    StatusCode::INSUFFICIENT_STORAGE,
+];
+
 /// The failure of a request.
 #[derive(Debug)]
 pub(super) struct Problem {
@@ -25,6 +40,8 @@ pub(super) struct Problem {
     status: Option<StatusCode>,
     /// The allowed methods, if the request's method is not among them.
     allow: Option<String>,
+    /// Whether the request is an append with a key or a sequence number, by which the log recognizes a retry.
+    has_identity: bool,
 }
 
 /// The HTTP status for a reason.
@@ -102,27 +119,62 @@ impl Problem {
         Problem::new(Reason::Invalid.of(Resource::Request), format!("the body cannot be read: {error}"))
     }
 
-    /// The same problem for an append, which also reports the append's outcome.
+    /// The same problem for an append. Only a failure that arose before its proposal lacks an outcome.
     pub(super) fn of_append(mut self) -> Problem {
         if self.failure.outcome() == Outcome::Unspecified {
-            self.failure = Box::new(self.failure.of_append());
+            self.failure = Box::new(self.failure.before_append());
         }
         self
+    }
+
+    /// The same problem for an append that has, or lacks, a key or a sequence number.
+    pub(super) fn with_identity(self, has_identity: bool) -> Problem {
+        Problem { has_identity, ..self }
     }
 
     /// The problem as one line of JSON, for a response that has already begun.
     pub(super) fn to_json_line(&self) -> String {
         // RFC 9457 has its own names for the code and the message.
-        let failure = Failure { code: 0, message: String::new(), ..*self.failure };
+        let retry_after = self.failure.retry_after.filter(|_| !self.is_unsafe_to_repeat());
+        let failure = Failure { code: 0, message: String::new(), retry_after, ..*self.failure };
         let mut body = synod_proto::json::to_value(&failure);
         body["title"] = self.status().canonical_reason().unwrap_or_default().into();
         body["status"] = self.status().as_u16().into();
-        body["detail"] = self.failure.message.as_str().into();
+        body["detail"] = self.detail().into();
         body.to_string()
     }
 
+    fn is_unsafe_to_repeat(&self) -> bool {
+        self.failure.outcome() == Outcome::Unknown && !self.has_identity
+    }
+
+    /// The message of a cause such as a stopping member advises a retry, which is wrong for this request.
+    fn detail(&self) -> String {
+        if !self.is_unsafe_to_repeat() {
+            return self.failure.message.clone();
+        }
+        let advice = "it may have been appended, even if a read does not show it yet, and a retry may append it twice: \
+                      send the header Idempotency-Key with appends that you want to retry";
+        match self.failure.reason() {
+            Reason::OutcomeUnknown => advice.to_owned(),
+            _ => format!("{advice}. The cause: {}", self.failure.message),
+        }
+    }
+
     fn status(&self) -> StatusCode {
+        if self.is_unsafe_to_repeat() {
+            return UNSAFE_TO_REPEAT;
+        }
         self.status.unwrap_or_else(|| http_status(self.failure.kind()))
+    }
+
+    /// The value of `Retry-After`, in whole seconds, if a retry is safe and may help.
+    fn retry_after(&self) -> Option<u64> {
+        let hint = self.failure.retry_hint();
+        let may_help = hint.is_some()
+            || TEMPORARY.contains(&self.status())
+            || self.failure.reason().retry_class() == RetryClass::Retry;
+        (may_help && !self.is_unsafe_to_repeat()).then(|| hint.map_or(1, |hint| millis(hint).div_ceil(1_000)))
     }
 }
 
@@ -132,7 +184,7 @@ fn millis(span: Duration) -> u64 {
 
 impl<E: Into<Box<Failure>>> From<E> for Problem {
     fn from(error: E) -> Problem {
-        Problem { failure: error.into(), status: None, allow: None }
+        Problem { failure: error.into(), status: None, allow: None, has_identity: false }
     }
 }
 
@@ -144,9 +196,8 @@ impl IntoResponse for Problem {
         response.extensions_mut().insert(FailureReason(self.failure.kind()));
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
-        if let Some(hint) = self.failure.retry_hint() {
-            // The header allows whole seconds only.
-            headers.insert(header::RETRY_AFTER, HeaderValue::from(millis(hint).div_ceil(1_000)));
+        if let Some(seconds) = self.retry_after() {
+            headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }
         if status == StatusCode::UNAUTHORIZED {
             headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
@@ -162,6 +213,27 @@ impl IntoResponse for Problem {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn the_status_says_whether_an_append_may_be_repeated() {
+        for reason in (1..200).filter_map(|number| Reason::try_from(number).ok()) {
+            for (outcome, has_identity) in
+                [(Outcome::NotAppended, false), (Outcome::Unknown, true), (Outcome::Unknown, false)]
+            {
+                let failure = Failure { outcome: outcome.into(), ..Failure::new(reason, "why") };
+                let response = Problem::from(failure).with_identity(has_identity).into_response();
+                let (status, invites_retry) =
+                    (response.status().as_u16(), response.headers().contains_key(header::RETRY_AFTER));
+                if outcome == Outcome::Unknown && !has_identity {
+                    assert_eq!((status, invites_retry), (424, false), "{reason:?}");
+                    continue;
+                }
+                assert_ne!(status, 424, "{reason:?}");
+                let is_temporary = reason.retry_class() == RetryClass::Retry || [429, 503].contains(&status);
+                assert!(invites_retry || !is_temporary, "{reason:?}");
+            }
+        }
+    }
 
     #[test]
     fn problem_carries_the_reason_and_message_of_the_failure() {

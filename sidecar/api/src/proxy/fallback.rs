@@ -57,7 +57,7 @@ pub(super) async fn serve(client: UnixStream, attempt: FailedAttempt) {
         let (attempt, requested) = (attempt.clone(), requested.clone());
         async move {
             let failure = attempt.current_failure().await;
-            let failure = if is_append { failure.of_append() } else { failure };
+            let failure = if is_append { failure.before_append() } else { failure };
             let response = error_response(failure, !is_grpc(&request));
             discard_body(request.version(), request.into_body()).await;
             requested.notify_one();
