@@ -306,6 +306,10 @@ func finalError(err *Error, maybe bool) *Error {
 	if maybe {
 		return err.with(ErrOutcomeUnknown)
 	}
+	if err.Reason == ErrUndecided || err.Reason == ErrForgotten {
+		// It is about the opening of the session, or about another append, and would contradict the outcome.
+		err = local(ErrNoLeader, "the log did not respond to an earlier request of this client before the deadline")
+	}
 	return err.with(ErrNotAppended)
 }
 

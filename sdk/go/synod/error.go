@@ -50,6 +50,9 @@ type Error struct {
 	cause error
 }
 
+// unknownOutcome replaces the advice of a member, which is about one attempt and may be wrong for the append as a whole.
+const unknownOutcome = "it may have been appended, and a retry may append it twice unless both have the same idempotency key"
+
 func (e *Error) Error() string {
 	text := fmt.Sprintf("%s (%s)", e.Message, e.Reason)
 	if e.Resource != "" {
@@ -60,8 +63,10 @@ func (e *Error) Error() string {
 		return "synod: invalid argument: " + e.Message
 	case e.Outcome == ErrNotAppended:
 		return "synod: not appended: " + text
-	case e.Outcome == ErrOutcomeUnknown && e.Reason != ErrUndecided:
-		return "synod: it may or may not have been appended: " + text
+	case e.Outcome == ErrOutcomeUnknown && e.Reason == ErrUndecided:
+		return fmt.Sprintf("synod: %s (%s)", unknownOutcome, e.Reason)
+	case e.Outcome == ErrOutcomeUnknown:
+		return fmt.Sprintf("synod: %s. The cause: %s", unknownOutcome, text)
 	}
 	return "synod: " + text
 }

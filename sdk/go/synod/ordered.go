@@ -191,7 +191,7 @@ func (o *ordered) expire(slot *numbered, now time.Time) {
 
 // notSent is the error of an append that ends before it has a number.
 func (o *ordered) notSent(cause error) *Error {
-	return cmp.Or(o.last, neverSent()).with(ErrNotAppended).because(cause)
+	return finalError(cmp.Or(o.last, neverSent()), false).because(cause)
 }
 
 // number assigns a sequence number to the next job, if the window allows it. It skips cancelled and expired jobs.

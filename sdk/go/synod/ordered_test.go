@@ -501,3 +501,14 @@ func afterOf(request *synodpb.AppendRequest) uint64 {
 	}
 	return request.Conditions[0].After
 }
+
+func TestAnErrorStatesOneOutcome(t *testing.T) {
+	unknown := local(ErrUndecided, "retry with the session")
+	if text := finalError(unknown, true).Error(); text != "synod: "+unknownOutcome+" (OUTCOME_UNKNOWN)" {
+		t.Errorf("an append that was sent ended with %q", text)
+	}
+	session := ordered{last: unknown}
+	if err := session.notSent(nil); !errors.Is(err, ErrNotAppended) || !errors.Is(err, ErrNoLeader) {
+		t.Errorf("an append that was never sent ended with %q", err)
+	}
+}

@@ -105,6 +105,6 @@ func (o Outcome) Error() string { return string(o) }
 const (
 	// ErrNotAppended: nothing of this append is in the log, and nothing will be. Appending again cannot duplicate it.
 	ErrNotAppended Outcome = "NOT_APPENDED"
-	// ErrOutcomeUnknown: the entries may be in the log, or may get there yet. Read the log before you append them again.
+	// ErrOutcomeUnknown: the entries may be in the log, or may get there yet. Only a retry with the same key is safe.
 	ErrOutcomeUnknown Outcome = "UNKNOWN"
 )

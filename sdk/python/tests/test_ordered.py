@@ -313,3 +313,16 @@ def test_a_timeout_does_not_report_the_rejection_of_another_append() -> None:
     ordered.failed(2, rejection(Reason.FENCED, 9), 0.0)
     ordered.expire(6.0)
     assert [error.reason for _, error in ordered.outcomes] == [Reason.FENCED, Reason.NO_LEADER]
+
+
+def test_an_error_states_one_outcome() -> None:
+    ordered = Ordered(deque())
+    ordered.opened(1)
+    ordered.push(Append([b"sent"], {}, 1, 5.0, Future()))
+    ordered.take(0.0)
+    ordered.failed(1, AttemptError(Reason.OUTCOME_UNKNOWN, "retry with the session", UNAVAILABLE), 0.0)
+    ordered.push(Append([b"never sent"], {}, 1, 5.0, Future()))
+    ordered.expire(6.0)
+    sent, unsent = (str(error) for _, error in ordered.outcomes)
+    assert sent.startswith("it may have been appended") and "session" not in sent
+    assert unsent.startswith("not appended: ") and unsent.endswith("(NO_LEADER)")

@@ -225,11 +225,12 @@ pub enum CheckpointError {
     Io(#[from] std::io::Error),
 }
 
-/// Explains an unknown outcome, unless the error's message already does.
-fn unknown_outcome_prefix(error: &RequestError) -> &'static str {
+/// A member's message is about one attempt, and its advice may be wrong for the append as a whole.
+fn describe_unknown_outcome(error: &RequestError) -> String {
+    let advice = "it may have been appended, and a retry may append it twice unless both have the same idempotency key";
     match error.reason {
-        Reason::OutcomeUnknown => "",
-        _ => "it may or may not have been appended: ",
+        Reason::OutcomeUnknown => format!("{advice} ({})", error.kind().word()),
+        _ => format!("{advice}. The cause: {error}"),
     }
 }
 
@@ -253,9 +254,9 @@ pub enum AppendError {
         conflict: u64,
     },
     /// The entries may have been appended, or may be a little later: the deadline passed before the outcome
-    /// was known, or the session or key was forgotten meanwhile. Appending again may duplicate them; read the
-    /// log to find out.
-    #[error("{}{}", unknown_outcome_prefix(.0), .0)]
+    /// was known, or the session or key was forgotten meanwhile. Appending again may duplicate them, even if a
+    /// read does not show them yet, unless both appends have the same idempotency key.
+    #[error("{}", describe_unknown_outcome(.0))]
     OutcomeUnknown(RequestError),
 }
 

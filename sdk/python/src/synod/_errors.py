@@ -104,9 +104,10 @@ class SynodError(Exception):
         metadata: dict[str, int] | None = None,
         retry_after: float | None = None,
     ) -> None:
-        super().__init__(message)
         #: Why, for programs.
         self.reason = reason
+        message = self._explain(message)
+        super().__init__(message)
         #: What the failure is about, such as the queue that was not found.
         self.resource = resource
         #: A sentence that says what to do.
@@ -115,6 +116,10 @@ class SynodError(Exception):
         self.metadata = metadata or {}
         #: The seconds to wait at least before a retry, if the member gave a hint.
         self.retry_after = retry_after
+
+    def _explain(self, cause: str) -> str:
+        """The message for a cause. That of an append begins with its outcome."""
+        return cause
 
     def __str__(self) -> str:
         about = "" if self.resource is Resource.UNSPECIFIED else f"/{self.resource}"
@@ -133,6 +138,9 @@ def _restored(kind: type[Exception], fields: dict[str, Any]) -> Exception:
 class NotAppendedError(SynodError):
     """It is certain that nothing was appended. Appending again cannot duplicate."""
 
+    def _explain(self, cause: str) -> str:
+        return f"not appended: {cause}"
+
 
 class ConditionFailedError(NotAppendedError):
     """An entry matches the condition, or the stream has another version; nothing was appended. Load the entries again,
@@ -145,8 +153,13 @@ class ConditionFailedError(NotAppendedError):
 
 
 class OutcomeUnknownError(SynodError):
-    """The entries may be in the log, or may still get there. Read the log before you append them again, or retry the
-    append with its key."""
+    """The entries may be in the log, or may still get there, even if a read does not show them yet. A retry is safe
+    only if both appends have the same idempotency key."""
+
+    def _explain(self, cause: str) -> str:
+        # A member's message is about one attempt, and its advice may be wrong for the append as a whole.
+        advice = "it may have been appended, and a retry may append it twice unless both have the same idempotency key"
+        return advice if self.reason is Reason.OUTCOME_UNKNOWN else f"{advice}. The cause: {cause}"
 
 
 class CompactedError(SynodError):
@@ -209,6 +222,11 @@ class AttemptError(Exception):
         """The error for the caller."""
         if kind is SynodError and self.reason is Reason.COMPACTED:
             kind = CompactedError
+        if kind is NotAppendedError and self.reason in (Reason.OUTCOME_UNKNOWN, Reason.FORGOTTEN):
+            # It is about the opening of the session, or about another append, and would contradict the outcome.
+            return kind(
+                Reason.NO_LEADER, "the log did not respond to an earlier request of this client before the deadline"
+            )
         return kind(
             self.reason, self.message, resource=self.resource, metadata=self.metadata, retry_after=self.retry_after
         )

@@ -519,6 +519,13 @@ impl Appender {
 fn final_error(error: RequestError, maybe_appended: bool) -> AppendError {
     match maybe_appended {
         true => AppendError::OutcomeUnknown(error.of_append(Outcome::Unknown)),
+        // Such an error is about the opening of the session, or about another append, and would contradict the outcome.
+        false if matches!(error.reason, Reason::OutcomeUnknown | Reason::Forgotten) => {
+            let message = "the log did not respond to an earlier request of this client before the deadline";
+            AppendError::NotAppended(
+                RequestError::local(Reason::NoLeader, message).of_append(Outcome::NotAppended),
+            )
+        }
         false => AppendError::NotAppended(error.of_append(Outcome::NotAppended)),
     }
 }

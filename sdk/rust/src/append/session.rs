@@ -424,7 +424,7 @@ impl Ordered {
                 remaining.push_back(job);
             } else {
                 let error = last.clone().unwrap_or_else(too_slow_error);
-                drop(job.response.send(Err(AppendError::NotAppended(error))));
+                drop(job.response.send(Err(final_error(error, false))));
             }
         }
         self.waiting = remaining;

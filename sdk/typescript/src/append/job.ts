@@ -89,7 +89,11 @@ export function lastCause(error: SynodError, previous: SynodError | undefined): 
 
 /** The outcome of an append that is not retried any more. */
 export function failure(error: SynodError, mayBeAppended: boolean): Completion {
-  return { kind: mayBeAppended ? "unknown" : "notAppended", error };
+  if (mayBeAppended) return { kind: "unknown", error };
+  // Such an error is about the opening of the session, or about another append, and would contradict the outcome.
+  const isAboutAnother = error.reason === "OUTCOME_UNKNOWN" || error.reason === "FORGOTTEN";
+  const message = "the log did not respond to an earlier request of this client before the deadline";
+  return { kind: "notAppended", error: isAboutAnother ? localError("NO_LEADER", message) : error };
 }
 
 export function noResponseError(): SynodError {
@@ -116,6 +120,8 @@ export function toAppendError({ kind, error }: Exclude<Completion, { appended: A
     const type = reason === "CONDITION_FAILED" ? ConditionFailedError : NotAppendedError;
     return new type({ ...fields, message: `not appended: ${error.message}` });
   }
-  const prefix = reason === "OUTCOME_UNKNOWN" ? "" : "it is unknown if the entries were appended: ";
-  return new OutcomeUnknownError({ ...fields, message: prefix + error.message });
+  // A member's message is about one attempt, and its advice may be wrong for the append as a whole.
+  const advice = "it may have been appended, and a retry may append it twice unless both have the same idempotency key";
+  const cause = reason === "OUTCOME_UNKNOWN" ? "" : `. The cause: ${error.message}`;
+  return new OutcomeUnknownError({ ...fields, message: advice + cause });
 }

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { SynodError } from "../errors.js";
-import { type Attempt, type Completion, GRACE } from "./job.js";
+import { type Attempt, type Completion, failure as completion, GRACE, toAppendError } from "./job.js";
 import { type Outgoing, Session } from "./session.js";
 
 const SEEDS = Number(process.env["SEEDS"] ?? 3_000);
@@ -258,4 +258,12 @@ test("a timeout does not report the rejection of another append", () => {
   client.onResponse(2, { failed: failure("TOO_LARGE", "NOT_APPENDED", "ENTRY") }, 0);
   client.expire(200);
   assert.deepEqual(outcomes, { a: "NO_LEADER", b: "TOO_LARGE" });
+});
+
+test("an error states one outcome", () => {
+  const unknown = new SynodError({ reason: "OUTCOME_UNKNOWN", message: "retry with the session" });
+  const [sent, unsent] = [completion(unknown, true), completion(unknown, false)];
+  assert.ok("kind" in sent && "kind" in unsent);
+  assert.match(toAppendError(sent).message, /^it may have been appended.*idempotency key$/);
+  assert.match(toAppendError(unsent).message, /^not appended: the log did not respond/);
 });

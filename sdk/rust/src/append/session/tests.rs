@@ -400,3 +400,19 @@ fn a_timeout_does_not_report_the_rejection_of_another_append() {
         );
     }
 }
+
+#[test]
+fn an_error_states_one_outcome() {
+    let mut world = World::new();
+    job(&mut world, 100);
+    world.send();
+    let attempt = world.in_transit.remove(0);
+    world.respond(&attempt, Attempt::Failed(rejected(Reason::OutcomeUnknown)));
+    job(&mut world, 100);
+    world.act(&Action::Pass(200));
+    let expected = ["idempotency key (OUTCOME_UNKNOWN)", "before the deadline (NO_LEADER)"];
+    for (caller, end) in world.reported.iter_mut().zip(expected) {
+        let text = caller.response.as_mut().unwrap().try_recv().unwrap().unwrap_err().to_string();
+        assert!(text.ends_with(end), "{text}");
+    }
+}
