@@ -663,6 +663,13 @@ class Adapter:
         await invoke(args, self._locks[args["lock"]].release, **options(args))
         return {}
 
+    async def lock_resume(self, args):
+        return {"held": await invoke(args, self._locks[args["lock"]].resume, **options(args))}
+
+    async def lock_set_value(self, args):
+        await invoke(args, self._locks[args["lock"]].set_value, args["value"], **options(args))
+        return {}
+
     async def lock_state(self, args):
         return {"lost": self._locks[args["lock"]].lost.is_set()}
 

@@ -148,7 +148,9 @@ fn valid_base(message: &str) -> Option<Vec<u8>> {
     use synod_proto::v1::*;
     let name = "a".to_owned();
     Some(match message.strip_prefix(".synod.v1.")? {
-        "RenewLockRequest" => RenewLockRequest { name: "held".into(), token: 1, ttl: None }.encode_to_vec(),
+        "RenewLockRequest" => {
+            RenewLockRequest { name: "held".into(), token: 1, ttl: None, value: None }.encode_to_vec()
+        }
         "GetRowsRequest" => {
             GetRowsRequest { table: name.clone(), keys: vec![name], consistency: None }.encode_to_vec()
         }

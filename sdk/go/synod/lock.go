@@ -7,6 +7,9 @@ import (
 	"crypto/rand"
 	"errors"
 	"iter"
+	"os"
+	"strings"
+	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -21,6 +24,14 @@ const (
 	// withdrawalWait is how long a caller waits for the request that gives up its lock or claim.
 	withdrawalWait = 500 * time.Millisecond
 )
+
+// lockHost is the part of a holder's id that names its host, which on Kubernetes is the pod. An id has at most 64 bytes.
+var lockHost = sync.OnceValue(func() string {
+	// The name is optional.
+	host, _ := os.Hostname()
+	host = strings.Join(strings.FieldsFunc(host, func(r rune) bool { return r < '!' || r > '~' }), "")
+	return host[:min(len(host), 47)]
+})
 
 // withdraw gives up a lock or a claim in the background. It waits a moment, since the program may be about to exit.
 func withdraw[Q, A any](c *Client, rpc func(context.Context, Q, ...grpc.CallOption) (A, error), request Q) {
@@ -56,6 +67,10 @@ type LockInfo struct {
 	TTL   time.Duration
 	// Waiters is the number of clients that wait for it.
 	Waiters uint32
+	// Holder is the holder's id. The SDKs begin it with the name of their host and a slash.
+	Holder string
+	// WaiterIDs are those of the waiters, in the order in which they get the lock. Watches leave it empty.
+	WaiterIDs []string
 	// Stale, only in [Lock.Watch]: the member is unreachable or cut off from the leader, and this is the last state known.
 	Stale bool
 	// Ended, only in a [LockUpdate]: this holder has released the lock, or has expired.
@@ -65,7 +80,7 @@ type LockInfo struct {
 func lockInfoOf(wire *synodpb.Lock) LockInfo {
 	return LockInfo{
 		Name: wire.GetName(), Token: wire.GetToken(), Value: wire.GetValue(), TTL: wire.GetTtl().AsDuration(),
-		Waiters: wire.GetWaiters(),
+		Waiters: wire.GetWaiters(), Holder: wire.GetHolder(), WaiterIDs: wire.GetWaiterIds(),
 	}
 }
 
@@ -106,7 +121,7 @@ func (l *Lock) TryAcquire(ctx context.Context, wait time.Duration, options ...Lo
 
 // acquire waits until end; without a limit if that is zero.
 func (l *Lock) acquire(ctx context.Context, end time.Time, options []LockOption) (*HeldLock, error) {
-	request := &synodpb.AcquireLockRequest{Name: l.name, Holder: rand.Text()}
+	request := &synodpb.AcquireLockRequest{Name: l.name, Holder: lockHost() + "/" + rand.Text()[:16]}
 	misuse := applyOptions(request, options)
 	if err := cmp.Or(validContext(ctx), l.validate(), misuse, validDuration("WithTTL", request.Ttl.AsDuration())); err != nil {
 		return nil, err
@@ -161,31 +176,54 @@ func (l *Lock) poll(ctx context.Context, end time.Time, request *synodpb.Acquire
 type HeldLock struct {
 	// Name is the lock's name.
 	Name string
-	// Token is the fencing token. It grows with each acquisition, so other systems can reject a former holder by it.
+	// Token is the fencing token. It is higher than that of every earlier acquisition of any lock, so other systems can
+	// reject a former holder by it.
 	Token uint64
 
 	client *Client
-	ctx    context.Context
-	cancel context.CancelCauseFunc
+	ttl    time.Duration
+	// unreleased ends with Release.
+	unreleased context.Context
+	release    context.CancelFunc
+
+	mu sync.Mutex
+	// ctx is a child of unreleased, which Resume replaces.
+	ctx context.Context
 }
 
 func (l *Lock) hold(ctx context.Context, lock LockInfo, start time.Time) (*HeldLock, error) {
-	held := &HeldLock{Name: l.name, Token: lock.Token, client: l.client}
-	held.ctx, held.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
-	if !l.client.spawn(func() { held.renew(lock, start) }) {
-		return nil, closed()
+	held := &HeldLock{Name: l.name, Token: lock.Token, client: l.client, ttl: lock.TTL}
+	held.unreleased, held.release = context.WithCancel(context.WithoutCancel(ctx))
+	if err := held.startRenewals(start); err != nil {
+		return nil, err
 	}
 	return held, nil
 }
 
-// renew runs until the lock is released, lost or about to expire. The TTL began no earlier than start.
-func (h *HeldLock) renew(lock LockInfo, start time.Time) {
-	defer h.cancel(local(ErrLeaseLost, "the lock could not be renewed").about(ResourceLock))
-	ctx, unlink := linked(h.ctx, h.client.ctx)
+// startRenewals does nothing if they are running. The TTL began no earlier than start.
+func (h *HeldLock) startRenewals(start time.Time) error {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.ctx != nil && h.ctx.Err() == nil {
+		return nil
+	}
+	ctx, cancel := context.WithCancelCause(h.unreleased)
+	lose := func() { cancel(local(ErrLeaseLost, "the lock could not be renewed").about(ResourceLock)) }
+	if !h.client.spawn(func() { defer lose(); h.renew(ctx, start) }) {
+		lose()
+		return closed()
+	}
+	h.ctx = ctx
+	return nil
+}
+
+// renew runs until the lock is released, lost or about to expire.
+func (h *HeldLock) renew(ctx context.Context, start time.Time) {
+	ctx, unlink := linked(ctx, h.client.ctx)
 	defer unlink()
-	request := &synodpb.RenewLockRequest{Name: lock.Name, Token: lock.Token}
-	for delays, due := newBackoff(), start.Add(lock.TTL/3); ; {
-		deadline := start.Add(lock.TTL / 10 * 9)
+	request := &synodpb.RenewLockRequest{Name: h.Name, Token: h.Token}
+	for delays, due := newBackoff(), start.Add(h.ttl/3); ; {
+		deadline := start.Add(h.ttl / 10 * 9)
 		if !sleep(ctx, min(time.Until(due), time.Until(deadline))) || !time.Now().Before(deadline) {
 			return
 		}
@@ -195,7 +233,7 @@ func (h *HeldLock) renew(lock LockInfo, start time.Time) {
 		cancel()
 		switch {
 		case err == nil:
-			start, delays, due = sentAt, newBackoff(), sentAt.Add(lock.TTL/3)
+			start, delays, due = sentAt, newBackoff(), sentAt.Add(h.ttl/3)
 		case failed(err).final():
 			return
 		default:
@@ -206,7 +244,51 @@ func (h *HeldLock) renew(lock LockInfo, start time.Time) {
 
 // Context returns a context that ends before the lock can pass to another client; the work must then stop. Its cause is
 // [ErrLeaseLost] if the lock could not be renewed or the client was closed, and context.Canceled after Release.
-func (h *HeldLock) Context() context.Context { return h.ctx }
+func (h *HeldLock) Context() context.Context {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.ctx
+}
+
+// Resume waits, after [HeldLock.Context] has ended, until the log says whether it still has the lock for this holder, as it
+// has after an outage. If so, nobody else has held it meanwhile: the lock is renewed again with the same token, and
+// [HeldLock.Context] returns a new context. ctx bounds only the wait.
+func (h *HeldLock) Resume(ctx context.Context) (bool, error) {
+	if err := validContext(ctx); err != nil {
+		return false, err
+	}
+	request := &synodpb.RenewLockRequest{Name: h.Name, Token: h.Token}
+	for delays := newBackoff(); h.Context().Err() != nil; {
+		if h.unreleased.Err() != nil {
+			return false, nil
+		}
+		sentAt := time.Now()
+		_, err := retry(ctx, h.client, h.client.locks.RenewLock, request)
+		switch {
+		case errors.Is(err, ErrLeaseLost):
+			return false, nil
+		case err != nil:
+			if failed(err).final() || !sleep(ctx, delays.after(0)) {
+				return false, err
+			}
+		// Otherwise too little of the TTL is certain to be left, and the next request restarts it.
+		case time.Since(sentAt) < h.ttl/3*2:
+			if err := h.startRenewals(sentAt); err != nil {
+				return false, err
+			}
+		}
+	}
+	return true, nil
+}
+
+// SetValue replaces the value that others see: at most 1 KiB. The token stays, and watches get the new value. It fails with
+// [ErrLeaseLost] if the lock has expired or is released.
+func (h *HeldLock) SetValue(ctx context.Context, value []byte) error {
+	// A nil slice would leave the field unset.
+	request := &synodpb.RenewLockRequest{Name: h.Name, Token: h.Token, Value: append([]byte{}, value...)}
+	_, err := retryIfValid(ctx, h.client, nil, h.client.locks.RenewLock, request)
+	return err
+}
 
 // Release stops the renewals, and passes the lock on. It succeeds if the lock is already lost or released. If it fails,
 // the lock expires after its TTL.
@@ -214,7 +296,7 @@ func (h *HeldLock) Release(ctx context.Context) error {
 	if err := validContext(ctx); err != nil {
 		return err
 	}
-	h.cancel(nil)
+	h.release()
 	_, err := retry(ctx, h.client, h.client.locks.ReleaseLock, &synodpb.ReleaseLockRequest{Name: h.Name, Token: h.Token})
 	return err
 }
@@ -226,8 +308,8 @@ func (l *Lock) Get(ctx context.Context, consistency Consistency) (LockInfo, erro
 	return lockInfoOf(response.GetLock()), err
 }
 
-// Watch iterates over the lock's state, now and when its holder changes, until the context ends. It reconnects by itself,
-// and may miss holders. An error is the last element.
+// Watch iterates over the lock's state, now and when its holder or value changes, until the context ends. It reconnects by
+// itself, and may miss holders. An error is the last element.
 func (l *Lock) Watch(ctx context.Context) iter.Seq2[LockInfo, error] {
 	open := func(ctx context.Context) iter.Seq2[*synodpb.WatchLockResponse, *Error] {
 		return messages(ctx, l.client.locks.WatchLock, &synodpb.WatchLockRequest{Name: l.name})
@@ -235,7 +317,7 @@ func (l *Lock) Watch(ctx context.Context) iter.Seq2[LockInfo, error] {
 	return func(yield func(LockInfo, error) bool) {
 		var last *LockInfo
 		report := func(now LockInfo) bool {
-			isNews := last == nil || last.Token != now.Token || last.Stale != now.Stale
+			isNews := last == nil || last.Token != now.Token || !bytes.Equal(last.Value, now.Value) || last.Stale != now.Stale
 			last = &now
 			return !isNews || yield(now, nil)
 		}

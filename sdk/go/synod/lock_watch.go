@@ -14,7 +14,7 @@ import (
 type LockUpdate struct {
 	// Reset: discard the copy first, because Locks are all holders.
 	Reset bool
-	// Locks are the holders that have arrived or ended, in this order.
+	// Locks are the holders that have arrived, changed their values or ended, in this order.
 	Locks []LockInfo
 	// Stale: the member is unreachable or cut off from the leader, so the copy may be out of date until the next update.
 	Stale bool

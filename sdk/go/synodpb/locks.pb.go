@@ -29,16 +29,19 @@ type Lock struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The fencing token, which grows with each acquisition, also across restores; 0 if the lock is free.
+	// The fencing token; 0 if the lock is free. It is higher than that of every earlier acquisition of any lock in this log,
+	// also across restores.
 	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
-	// The holder's id.
+	// The holder's id. The SDKs begin it with the name of their host and a slash.
 	Holder string `protobuf:"bytes,3,opt,name=holder,proto3" json:"holder,omitempty"`
 	// The holder's value.
 	Value []byte `protobuf:"bytes,4,opt,name=value,proto3" json:"value,omitempty"`
 	// The holder's TTL.
 	Ttl *durationpb.Duration `protobuf:"bytes,5,opt,name=ttl,proto3" json:"ttl,omitempty"`
 	// Number of clients that wait for it.
-	Waiters       uint32 `protobuf:"varint,6,opt,name=waiters,proto3" json:"waiters,omitempty"`
+	Waiters uint32 `protobuf:"varint,6,opt,name=waiters,proto3" json:"waiters,omitempty"`
+	// Their ids, in the order in which they get the lock. Only GetLock and ListLocks set it.
+	WaiterIds     []string `protobuf:"bytes,7,rep,name=waiter_ids,json=waiterIds,proto3" json:"waiter_ids,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -113,6 +116,13 @@ func (x *Lock) GetWaiters() uint32 {
 		return x.Waiters
 	}
 	return 0
+}
+
+func (x *Lock) GetWaiterIds() []string {
+	if x != nil {
+		return x.WaiterIds
+	}
+	return nil
 }
 
 // A request for a lock.
@@ -290,7 +300,9 @@ type RenewLockRequest struct {
 	// The caller's token.
 	Token uint64 `protobuf:"varint,2,opt,name=token,proto3" json:"token,omitempty"`
 	// Raises the TTL to this, for later renewals too: up to 24 h. A TTL never falls.
-	Ttl           *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	Ttl *durationpb.Duration `protobuf:"bytes,3,opt,name=ttl,proto3" json:"ttl,omitempty"`
+	// Replaces the holder's value: at most 1 KiB. If unset, the value stays. It needs format level 13.
+	Value         []byte `protobuf:"bytes,4,opt,name=value,proto3,oneof" json:"value,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -342,6 +354,13 @@ func (x *RenewLockRequest) GetToken() uint64 {
 func (x *RenewLockRequest) GetTtl() *durationpb.Duration {
 	if x != nil {
 		return x.Ttl
+	}
+	return nil
+}
+
+func (x *RenewLockRequest) GetValue() []byte {
+	if x != nil {
+		return x.Value
 	}
 	return nil
 }
@@ -860,7 +879,7 @@ func (x *WatchLocksRequest) GetPrefix() string {
 	return ""
 }
 
-// The arrival or the end of a holder.
+// The arrival of a holder, a change of its value, or its end.
 type LockChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The lock with that holder.
@@ -983,14 +1002,16 @@ var File_synod_v1_locks_proto protoreflect.FileDescriptor
 
 const file_synod_v1_locks_proto_rawDesc = "" +
 	"\n" +
-	"\x14synod/v1/locks.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x12synod/v1/log.proto\"\xa5\x01\n" +
+	"\x14synod/v1/locks.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x12synod/v1/log.proto\"\xc4\x01\n" +
 	"\x04Lock\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12\x16\n" +
 	"\x06holder\x18\x03 \x01(\tR\x06holder\x12\x14\n" +
 	"\x05value\x18\x04 \x01(\fR\x05value\x12+\n" +
 	"\x03ttl\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x18\n" +
-	"\awaiters\x18\x06 \x01(\rR\awaiters\"\xd5\x01\n" +
+	"\awaiters\x18\x06 \x01(\rR\awaiters\x12\x1d\n" +
+	"\n" +
+	"waiter_ids\x18\a \x03(\tR\twaiterIds\"\xd5\x01\n" +
 	"\x12AcquireLockRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x14\n" +
@@ -1002,11 +1023,13 @@ const file_synod_v1_locks_proto_rawDesc = "" +
 	"\bacquired\x18\x01 \x01(\bR\bacquired\x12\"\n" +
 	"\x04lock\x18\x02 \x01(\v2\x0e.synod.v1.LockR\x04lock\x121\n" +
 	"\x06waited\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x06waited\x12'\n" +
-	"\aheld_by\x18\x04 \x01(\v2\x0e.synod.v1.LockR\x06heldBy\"i\n" +
+	"\aheld_by\x18\x04 \x01(\v2\x0e.synod.v1.LockR\x06heldBy\"\x8e\x01\n" +
 	"\x10RenewLockRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\x04R\x05token\x12+\n" +
-	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"@\n" +
+	"\x03ttl\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\x12\x19\n" +
+	"\x05value\x18\x04 \x01(\fH\x00R\x05value\x88\x01\x01B\b\n" +
+	"\x06_value\"@\n" +
 	"\x11RenewLockResponse\x12+\n" +
 	"\x03ttl\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\x03ttl\"V\n" +
 	"\x12ReleaseLockRequest\x12\x12\n" +
@@ -1129,6 +1152,7 @@ func file_synod_v1_locks_proto_init() {
 		return
 	}
 	file_synod_v1_log_proto_init()
+	file_synod_v1_locks_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

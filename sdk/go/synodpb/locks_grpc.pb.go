@@ -45,7 +45,7 @@ type LocksClient interface {
 	// Acquires a lock, or waits for it: first come, first served. A lock that stays taken is no error: check `acquired`. A
 	// caller that gives up, or gets an error, sends ReleaseLock with its `holder`. Otherwise it may hold the lock for one TTL.
 	AcquireLock(ctx context.Context, in *AcquireLockRequest, opts ...grpc.CallOption) (*AcquireLockResponse, error)
-	// Restarts the TTL, and may raise it. Fails with LEASE_LOST/LOCK unless the token is the current one.
+	// Restarts the TTL, and may raise it or change the value. Fails with LEASE_LOST/LOCK unless the token is the current one.
 	RenewLock(ctx context.Context, in *RenewLockRequest, opts ...grpc.CallOption) (*RenewLockResponse, error)
 	// Passes a lock to its first waiter, or frees it. Succeeds if the caller no longer holds it.
 	ReleaseLock(ctx context.Context, in *ReleaseLockRequest, opts ...grpc.CallOption) (*ReleaseLockResponse, error)
@@ -53,10 +53,10 @@ type LocksClient interface {
 	GetLock(ctx context.Context, in *GetLockRequest, opts ...grpc.CallOption) (*GetLockResponse, error)
 	// Returns a page of the locks that are held.
 	ListLocks(ctx context.Context, in *ListLocksRequest, opts ...grpc.CallOption) (*ListLocksResponse, error)
-	// Streams a lock's state: now, when its token changes, and every 10 seconds. A slow reader may miss holders.
+	// Streams a lock's state: now, when its token or its value changes, and every 10 seconds. A slow reader may miss holders.
 	// Fails with NO_LEADER once this member has had no leader for two election timeouts.
 	WatchLock(ctx context.Context, in *WatchLockRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchLockResponse], error)
-	// Streams the holders of the locks with a prefix, then the arrival and the end of each holder. Fails as WatchLock does.
+	// Streams the holders of the locks with a prefix, then the arrival, each new value and the end of each holder. Fails as WatchLock does.
 	WatchLocks(ctx context.Context, in *WatchLocksRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchLocksResponse], error)
 }
 
@@ -171,7 +171,7 @@ type LocksServer interface {
 	// Acquires a lock, or waits for it: first come, first served. A lock that stays taken is no error: check `acquired`. A
 	// caller that gives up, or gets an error, sends ReleaseLock with its `holder`. Otherwise it may hold the lock for one TTL.
 	AcquireLock(context.Context, *AcquireLockRequest) (*AcquireLockResponse, error)
-	// Restarts the TTL, and may raise it. Fails with LEASE_LOST/LOCK unless the token is the current one.
+	// Restarts the TTL, and may raise it or change the value. Fails with LEASE_LOST/LOCK unless the token is the current one.
 	RenewLock(context.Context, *RenewLockRequest) (*RenewLockResponse, error)
 	// Passes a lock to its first waiter, or frees it. Succeeds if the caller no longer holds it.
 	ReleaseLock(context.Context, *ReleaseLockRequest) (*ReleaseLockResponse, error)
@@ -179,10 +179,10 @@ type LocksServer interface {
 	GetLock(context.Context, *GetLockRequest) (*GetLockResponse, error)
 	// Returns a page of the locks that are held.
 	ListLocks(context.Context, *ListLocksRequest) (*ListLocksResponse, error)
-	// Streams a lock's state: now, when its token changes, and every 10 seconds. A slow reader may miss holders.
+	// Streams a lock's state: now, when its token or its value changes, and every 10 seconds. A slow reader may miss holders.
 	// Fails with NO_LEADER once this member has had no leader for two election timeouts.
 	WatchLock(*WatchLockRequest, grpc.ServerStreamingServer[WatchLockResponse]) error
-	// Streams the holders of the locks with a prefix, then the arrival and the end of each holder. Fails as WatchLock does.
+	// Streams the holders of the locks with a prefix, then the arrival, each new value and the end of each holder. Fails as WatchLock does.
 	WatchLocks(*WatchLocksRequest, grpc.ServerStreamingServer[WatchLocksResponse]) error
 	mustEmbedUnimplementedLocksServer()
 }

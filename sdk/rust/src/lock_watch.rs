@@ -19,8 +19,8 @@ pub struct LockState {
 
 impl LockState {
     fn differs_from(&self, other: &LockState) -> bool {
-        let token = |state: &LockState| state.holder.as_ref().map(|holder| holder.token);
-        token(self) != token(other) || self.is_stale != other.is_stale
+        let holder = |state: &LockState| state.holder.as_ref().map(|held| (held.token, held.value.clone()));
+        holder(self) != holder(other) || self.is_stale != other.is_stale
     }
 }
 
@@ -29,7 +29,7 @@ impl LockState {
 pub enum LockEvent {
     /// All holders, ordered by name, which replace the copy. It comes first, and again whenever changes may have been missed.
     Snapshot(Vec<LockHolder>),
-    /// A holder has acquired its lock.
+    /// A holder has acquired its lock, or has changed its value.
     Acquired(LockHolder),
     /// A holder has released its lock, or has expired.
     Ended(LockHolder),

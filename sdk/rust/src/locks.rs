@@ -5,6 +5,8 @@ use crate::retry::{ATTEMPT_TIMEOUT, Backoff, deadline_after, next_timeout, with_
 use crate::transport::Transport;
 use crate::{Client, Consistency, RequestError};
 use bytes::Bytes;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 use std::time::Duration;
 use synod_proto::v1::locks_client::LocksClient;
 use synod_proto::v1::{
@@ -22,6 +24,16 @@ const WAIT_ROUND: Duration = Duration::from_secs(5);
 const FIRST_TTL: Duration = Duration::from_secs(15);
 const MAX_TTL: Duration = Duration::from_hours(24);
 
+/// The part of a holder's id that names its host, which on Kubernetes is the pod. An id has at most 64 bytes.
+static HOST: LazyLock<String> = LazyLock::new(|| {
+    let host = std::env::var("HOSTNAME").or_else(|_| std::fs::read_to_string("/proc/sys/kernel/hostname"));
+    host.unwrap_or_default().chars().filter(char::is_ascii_graphic).take(47).collect()
+});
+
+fn new_holder_id(client: &Client) -> String {
+    format!("{}/{:016x}", *HOST, RandomState::new().hash_one(client.appender.unique_id()))
+}
+
 /// Options of an acquisition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LockOptions {
@@ -37,9 +49,9 @@ pub struct LockOptions {
 pub struct LockHolder {
     /// The lock's name.
     pub name: String,
-    /// The fencing token, which grows with each acquisition.
+    /// The fencing token, which is higher than that of every earlier acquisition of any lock.
     pub token: u64,
-    /// The id of the acquisition.
+    /// The id of the acquisition. The SDKs begin it with the name of their host and a slash.
     pub holder: String,
     /// The holder's value.
     pub value: Bytes,
@@ -47,14 +59,16 @@ pub struct LockHolder {
     pub ttl: Duration,
     /// The number of clients that wait for the lock.
     pub waiters: u32,
+    /// Their ids, in the order in which they get the lock. Watches leave it empty.
+    pub waiter_ids: Vec<String>,
 }
 
 impl LockHolder {
     pub(crate) fn from_wire(
-        v1::Lock { name, token, holder, value, ttl, waiters }: v1::Lock,
+        v1::Lock { name, token, holder, value, ttl, waiters, waiter_ids }: v1::Lock,
     ) -> Option<LockHolder> {
         let ttl = ttl.as_ref().and_then(span).unwrap_or_default();
-        (token > 0).then_some(LockHolder { name, token, holder, value, ttl, waiters })
+        (token > 0).then_some(LockHolder { name, token, holder, value, ttl, waiters, waiter_ids })
     }
 }
 
@@ -138,7 +152,7 @@ impl Lock {
         let (until, mut backoff) = (deadline_after(wait), Backoff::default());
         let deadline = deadline_after(wait.saturating_add(self.client.timeout));
         let mut contender =
-            Contender { lock: self.clone(), holder: self.client.appender.unique_id(), has_left: false };
+            Contender { lock: self.clone(), holder: new_holder_id(&self.client), has_left: false };
         let mut attempt_timeout = ATTEMPT_TIMEOUT;
         // An invalid TTL stays in the acquisition, so that it is rejected before the wait.
         let long_ttl = options.ttl.filter(|ttl| FIRST_TTL < *ttl && *ttl <= MAX_TTL);
@@ -198,6 +212,7 @@ impl Lock {
                 name: self.name.clone(),
                 token: lock.token,
                 ttl: Some(duration(ttl)),
+                value: None,
             });
             renewal.set_timeout(ATTEMPT_TIMEOUT.min(self.client.timeout));
             lock.ttl = service.renew_lock(renewal).await.map_err(status_to_error)?.into_inner().ttl;
@@ -217,6 +232,18 @@ impl Lock {
         Ok(with_retries(self.client.timeout, request, send).await?.lock.and_then(LockHolder::from_wire))
     }
 
+    /// Takes the lock from the holder with this token, which finds out only at its next renewal. Returns false if the token is
+    /// not the current one, or if an attempt without a response has released it.
+    ///
+    /// # Errors
+    /// If the name or the token is invalid, or no member responds within the timeout.
+    pub async fn force_release(&self, token: u64) -> Result<bool, RequestError> {
+        self.check_name()?;
+        let request = ReleaseLockRequest { name: self.name.clone(), token, holder: String::new() };
+        let send = |request| async { service(&self.client).release_lock(request).await };
+        Ok(with_retries(self.client.timeout, request, send).await?.released)
+    }
+
     pub(crate) fn check_name(&self) -> Result<(), RequestError> {
         match self.name.is_empty() {
             true => Err(RequestError::invalid_argument("the name of a lock must not be empty")),
@@ -230,22 +257,44 @@ impl Lock {
         Ok(with_retries(self.client.timeout, request, send).await?.released)
     }
 
-    /// Renews the lock once it is due. Returns when the successful request was sent; `None` after a final error.
-    async fn renew(&self, token: u64, ttl: Duration, renewed: Instant) -> Option<Instant> {
-        sleep_until(renewed + ttl / 3).await;
+    /// Renews the lock, through any outage. Returns when the successful request was sent, or a final error.
+    async fn renew(&self, token: u64, ttl: Duration) -> Result<Instant, RequestError> {
         let mut backoff = Backoff::default();
         loop {
-            let (sent, mut request) = (
-                Instant::now(),
-                Request::new(RenewLockRequest { name: self.name.clone(), token, ttl: None }),
-            );
+            let renewal = RenewLockRequest { name: self.name.clone(), token, ttl: None, value: None };
+            let (sent, mut request) = (Instant::now(), Request::new(renewal));
             request.set_timeout(ATTEMPT_TIMEOUT.min(ttl / 3));
             match service(&self.client).renew_lock(request).await.map_err(status_to_error) {
-                Ok(_) => return Some(sent),
-                Err(error) if error.is_final() => return None,
+                Ok(_) => return Ok(sent),
+                Err(error) if error.is_final() => return Err(error),
                 Err(_) => sleep(backoff.next_delay().min(ttl / 10)).await,
             }
         }
+    }
+
+    /// Starts a task that renews the lock. The channel says until when the lock is certainly held, and closes when it is lost.
+    fn keep(&self, token: u64, ttl: Duration, mut renewed: Instant) -> watch::Receiver<Instant> {
+        // The last tenth is for clock drift, and for the holder to stop.
+        let (lock, valid) = (self.clone(), ttl - ttl / 10);
+        let (sender, deadline) = watch::channel(renewed + valid);
+        tokio::spawn(async move {
+            loop {
+                let renewal = async {
+                    sleep_until(renewed + ttl / 3).await;
+                    lock.renew(token, ttl).await
+                };
+                let next = tokio::select! {
+                    () = sleep_until(renewed + valid) => None,
+                    () = sender.closed() => None,
+                    () = lock.client.binding.closed.cancelled() => None,
+                    next = renewal => next.ok(),
+                };
+                let Some(next) = next.filter(|_| renewed.elapsed() < valid) else { return };
+                renewed = next;
+                sender.send_replace(renewed + valid);
+            }
+        });
+        deadline
     }
 }
 
@@ -271,33 +320,15 @@ impl Drop for Contender {
 pub struct LockGuard {
     contender: Contender,
     token: u64,
+    ttl: Duration,
     /// Until when the lock is certainly held. The channel closes when it is lost.
     deadline: watch::Receiver<Instant>,
 }
 
 impl LockGuard {
-    fn new(
-        contender: Contender,
-        &LockHolder { token, ttl, .. }: &LockHolder,
-        mut renewed: Instant,
-    ) -> LockGuard {
-        // The last tenth is for clock drift, and for the holder to stop.
-        let (lock, valid) = (contender.lock.clone(), ttl - ttl / 10);
-        let (sender, deadline) = watch::channel(renewed + valid);
-        tokio::spawn(async move {
-            loop {
-                let next = tokio::select! {
-                    () = sleep_until(renewed + valid) => None,
-                    () = sender.closed() => None,
-                    () = lock.client.binding.closed.cancelled() => None,
-                    next = lock.renew(token, ttl, renewed) => next,
-                };
-                let Some(next) = next.filter(|_| renewed.elapsed() < valid) else { return };
-                renewed = next;
-                sender.send_replace(renewed + valid);
-            }
-        });
-        LockGuard { contender, token, deadline }
+    fn new(contender: Contender, &LockHolder { token, ttl, .. }: &LockHolder, renewed: Instant) -> LockGuard {
+        let deadline = contender.lock.keep(token, ttl, renewed);
+        LockGuard { contender, token, ttl, deadline }
     }
 
     /// The fencing token, for [`crate::AppendOptions::with_lock`] and for other systems that reject older tokens.
@@ -317,6 +348,40 @@ impl LockGuard {
     pub async fn lost(&self) {
         let mut deadline = self.deadline.clone();
         while deadline.changed().await.is_ok() {}
+    }
+
+    /// After [`LockGuard::lost`], waits through any outage until the log says whether it still has the lock for this holder. If
+    /// so, nobody else has held it meanwhile, and it is held and renewed again with the same token. Dropping the future gives up.
+    ///
+    /// # Errors
+    /// Only final ones, such as `Reason::Closed`.
+    pub async fn resume(&mut self) -> Result<bool, RequestError> {
+        while !self.is_held() {
+            let lock = &self.contender.lock;
+            let renewed = tokio::select! {
+                biased;
+                () = lock.client.binding.closed.cancelled() => Err(RequestError::closed()),
+                renewed = lock.renew(self.token, self.ttl) => renewed,
+            };
+            match renewed {
+                Ok(renewed) => self.deadline = lock.keep(self.token, self.ttl, renewed),
+                Err(error) if error.reason == v1::Reason::LeaseLost => return Ok(false),
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(true)
+    }
+
+    /// Replaces the value that others see: at most 1 KiB. The token stays, and watches get the new value.
+    ///
+    /// # Errors
+    /// `Reason::LeaseLost` if the lock has expired; also if no member responds within the timeout.
+    pub async fn set_value(&self, value: impl Into<Bytes>) -> Result<(), RequestError> {
+        let Lock { client, name } = &self.contender.lock;
+        let request =
+            RenewLockRequest { name: name.clone(), token: self.token, ttl: None, value: Some(value.into()) };
+        let send = |request| async { service(client).renew_lock(request).await };
+        with_retries(client.timeout, request, send).await.map(drop)
     }
 
     /// Releases the lock. Returns false if it was lost before, or if an attempt without a response has released it.

@@ -9,7 +9,7 @@ import { follow, startFeed } from "./watch.js";
 export class LockUpdate {
   /** Discard the copy first, because `locks` are all holders. */
   readonly reset: boolean;
-  /** Holders that have arrived or ended, in this order. */
+  /** Holders that have arrived, changed their values or ended, in this order. */
   readonly locks: LockInfo[];
   /** The member is unreachable or cut off from the leader, so the copy may be out of date until the next update. */
   readonly stale: boolean;

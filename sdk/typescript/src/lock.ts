@@ -1,8 +1,9 @@
 /** Distributed locks with fencing tokens, and leader elections. Durations are milliseconds. */
-import { randomUUID } from "node:crypto";
+import { randomBytes } from "node:crypto";
+import { hostname } from "node:os";
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
-import { deadlineError, isReconnectable, isRetryable, messageOf, resourceError, SynodError, warn } from "./errors.js";
+import { deadlineError, hasReason, isReconnectable, isRetryable, messageOf, resourceError, SynodError, warn } from "./errors.js";
 import type { Feed } from "./feed.js";
 import { type RetryPolicy, retry, withdraw } from "./retry.js";
 import * as validate from "./validate.js";
@@ -17,6 +18,10 @@ const WAIT_ROUND = 5_000;
 const USABLE_TTL = 0.9;
 /** The longest TTL of an acquisition, and of a renewal. */
 const [FIRST_TTL, MAX_TTL] = [15_000, 86_400_000];
+/** The part of a holder's id that names its host, which on Kubernetes is the pod. An id has at most 64 bytes. */
+const HOST = hostname()
+  .replace(/[^!-~]/g, "")
+  .slice(0, 47);
 
 /** The state of a lock. */
 export interface LockInfo {
@@ -29,13 +34,17 @@ export interface LockInfo {
   ttl: number;
   /** The number of clients that wait for it. */
   waiters: number;
+  /** The holder's id. The SDKs begin it with the name of their host and a slash. */
+  holder: string;
+  /** The ids of the waiters, in the order in which they get the lock. Watches leave it empty. */
+  waiterIds: string[];
   /** Only in `Lock.watch`: the member is unreachable or cut off from the leader, and this is the last state known. */
   stale: boolean;
   /** Only in a `LockUpdate`: this holder has released the lock, or has expired. */
   ended: boolean;
 }
 
-/** A lock's state, now and when its holder changes. A slow reader gets the current holder, not the ones that it missed. */
+/** A lock's state, now and when its holder or value changes. A slow reader gets the current state, not those that it missed. */
 export type LockWatch = Feed<LockInfo>;
 
 /** The options of `Lock.acquire`. The timeout and the signal bound only the wait. */
@@ -52,17 +61,25 @@ const ACQUIRE_OPTIONS = { ...REQUEST_OPTIONS, value: validate.bytes, ttl: valida
 export class HeldLock implements AsyncDisposable {
   /** The lock's name. */
   readonly name: string;
-  /** The fencing token. It grows with each acquisition, so other systems can reject a former holder by it. */
+  /** The fencing token, higher than that of every earlier acquisition of any lock. Other systems reject a former holder by it. */
   readonly token: number;
   readonly #channel: Channel;
-  readonly #lost = new AbortController();
+  readonly #ttl: number;
+  #lost = new AbortController();
+  #isReleased = false;
 
   /** @internal */
   constructor(channel: Channel, { name, token, ttl }: LockInfo, start: number) {
     this.name = name;
     this.token = token;
     this.#channel = channel;
-    this.#renew(ttl, start).catch((error: unknown) => this.#lose(`is lost: ${messageOf(error)}`));
+    this.#ttl = ttl;
+    this.#startRenewals(start);
+  }
+
+  #startRenewals(start: number): void {
+    const lost = this.#lost;
+    this.#renew(lost, start).catch((error: unknown) => this.#lose(lost, `is lost: ${messageOf(error)}`));
   }
 
   /**
@@ -73,27 +90,69 @@ export class HeldLock implements AsyncDisposable {
     return this.#lost.signal;
   }
 
-  #lose(why: string): void {
-    this.#lost.abort(resourceError("LEASE_LOST", "LOCK", `the lock ${this.name} ${why}`));
+  #lose(lost: AbortController, why: string): void {
+    lost.abort(resourceError("LEASE_LOST", "LOCK", `the lock ${this.name} ${why}`));
   }
 
   /** Rejects when the lock is released, lost or about to expire. The TTL began no earlier than `first`. */
-  async #renew(ttl: number, first: number): Promise<never> {
-    const signals = [this.signal, this.#channel.context.closed];
+  async #renew(lost: AbortController, first: number): Promise<never> {
+    const [ttl, signals] = [this.#ttl, [lost.signal, this.#channel.context.closed]];
     for (let start = first; ; ) {
       // The deadlines of gRPC follow the wall clock, so they cannot replace this timer.
-      const expiry = timer(start + ttl * USABLE_TTL - now(), () => this.#lose("could not be renewed in time"));
+      const expiry = timer(start + ttl * USABLE_TTL - now(), () => this.#lose(lost, "could not be renewed in time"));
       try {
         await sleep(start + ttl / 3 - now(), signals);
-        start = await retry({ deadline: Infinity, signals, shouldRetry: isReconnectable }, async (timeout) => {
-          const sentAt = now();
-          await this.#channel.unary("Locks/RenewLock", { name: this.name, token: this.token }, timeout, this.signal);
-          return sentAt;
-        });
+        start = await this.#renewBy(Infinity, lost.signal);
       } finally {
         clearTimeout(expiry);
       }
     }
+  }
+
+  /** Resolves to the time at which the successful request was sent. */
+  #renewBy(deadline: number, signal: AbortSignal | undefined): Promise<number> {
+    const signals = [signal, this.#channel.context.closed];
+    return retry({ deadline, signals, shouldRetry: isReconnectable }, async (timeout) => {
+      const sentAt = now();
+      await this.#channel.unary("Locks/RenewLock", { name: this.name, token: this.token }, timeout, signal);
+      return sentAt;
+    });
+  }
+
+  /**
+   * After `signal` has aborted, waits until the log says whether it still has the lock for this holder, as it has after an outage. If
+   * so, nobody else has held it meanwhile: the lock is renewed again with the same token, and `signal` is a new one. By default there
+   * is no timeout.
+   */
+  async resume(options?: RequestOptions): Promise<boolean> {
+    const { timeout = Infinity, signal } = validate.options(options, REQUEST_OPTIONS);
+    const deadline = now() + timeout;
+    while (this.signal.aborted) {
+      if (this.#isReleased) return false;
+      try {
+        this.#restart(await this.#renewBy(deadline, signal));
+      } catch (error) {
+        if (hasReason(error, "LEASE_LOST")) return false;
+        throw error;
+      }
+    }
+    return true;
+  }
+
+  #restart(start: number): void {
+    // If too little of the TTL is certain to be left, the next request restarts it.
+    if (this.#isReleased || !this.signal.aborted || now() - start >= (this.#ttl * 2) / 3) return;
+    this.#lost = new AbortController();
+    this.#startRenewals(start);
+  }
+
+  /**
+   * Replaces the value that others see: at most 1 KiB. The token stays, and watches get the new value. It fails with `LEASE_LOST` if
+   * the lock has expired or is released.
+   */
+  async setValue(value: string | Uint8Array, options?: RequestOptions): Promise<void> {
+    const request = { name: this.name, token: this.token, value: validate.bytes(value, "value") };
+    await this.#channel.request("Locks/RenewLock", request, validate.options(options, REQUEST_OPTIONS));
   }
 
   /**
@@ -102,7 +161,8 @@ export class HeldLock implements AsyncDisposable {
    */
   async release(options?: RequestOptions): Promise<void> {
     const checked = validate.options(options, REQUEST_OPTIONS);
-    this.#lose("was released");
+    this.#isReleased = true;
+    this.#lose(this.#lost, "was released");
     await this.#channel.request("Locks/ReleaseLock", { name: this.name, token: this.token }, checked);
   }
 
@@ -150,7 +210,7 @@ export class Lock {
   async #acquire(wait: number, options: validate.Fields<typeof ACQUIRE_OPTIONS>): Promise<HeldLock | undefined> {
     const { context } = this.#channel;
     const { value = null, ttl, timeout = wait + context.timeout, signal } = options;
-    const id = { name: this.name, holder: randomUUID() };
+    const id = { name: this.name, holder: `${HOST}/${randomBytes(8).toString("hex")}` };
     const [end, deadline] = [now() + wait, now() + timeout];
     // An invalid TTL stays in the acquisition, so that it is rejected before the wait.
     const isLong = ttl !== undefined && FIRST_TTL < ttl && ttl <= MAX_TTL;
@@ -221,7 +281,7 @@ export class Lock {
       let last: LockInfo | undefined;
       for await (const message of follow(this.#channel, "Locks/WatchLock", () => ({ name: this.name }), buffer.signal)) {
         const lock = message === "stale" ? last && { ...last, stale: true } : decodeLock(message.lock ?? {});
-        if (!lock || (lock.token === last?.token && lock.stale === last.stale)) continue;
+        if (!lock || (lock.token === last?.token && lock.value.equals(last.value) && lock.stale === last.stale)) continue;
         last = lock;
         buffer.clear();
         buffer.push([lock]);
@@ -248,13 +308,15 @@ export async function listLocks(channel: Channel, options: unknown): Promise<Loc
   return locks;
 }
 
-export function decodeLock({ name, token, value, ttl, waiters }: wire.Lock): LockInfo {
+export function decodeLock({ name, token, value, ttl, waiters, holder, waiterIds }: wire.Lock): LockInfo {
   return {
     name: name ?? "",
     token: toNumber(token),
     value: Buffer.from(value ?? []),
     ttl: toMilliseconds(ttl ?? {}),
     waiters: waiters ?? 0,
+    holder: holder ?? "",
+    waiterIds: waiterIds ?? [],
     stale: false,
     ended: false,
   };

@@ -178,7 +178,12 @@ const formatJob = ({ entry, startTime, nextTime, ...rest }: JobInfo): object => 
   start_ms: startTime?.getTime(),
   next_ms: nextTime?.getTime(),
 });
-const formatLock = ({ value, ttl, ...rest }: LockInfo): object => ({ ...rest, value: value.toString(), ttl_ms: ttl });
+const formatLock = ({ value, ttl, waiterIds, ...rest }: LockInfo): object => ({
+  ...rest,
+  value: value.toString(),
+  ttl_ms: ttl,
+  waiter_ids: waiterIds,
+});
 const formatRow = ({ key, value, version }: Row): object => ({ key, value: value.toString(), version });
 const formatSchedule = ({ entry, timeZone, nextTime, lastIndex, ...rest }: ScheduleInfo): object => ({
   ...rest,
@@ -449,6 +454,8 @@ const handlers: Record<string, Handler> = {
     return { token: held?.token ?? 0 };
   },
   lock_release: ({ lock }, _, options) => existing(locks.get(lock), "lock").release(options),
+  lock_resume: async ({ lock }, _, options) => ({ held: await existing(locks.get(lock), "lock").resume(options) }),
+  lock_set_value: ({ lock, value }, _, options) => existing(locks.get(lock), "lock").setValue(value, options),
   lock_state: async ({ lock }) => ({ lost: existing(locks.get(lock), "lock").signal.aborted }),
   lock_get: async ({ name }, log, options) => formatLock(await log.lock(name).get(options)),
   locks: async ({ prefix }, log, options) => ({ locks: (await log.locks({ ...options, prefix })).map(formatLock) }),

@@ -1,4 +1,4 @@
-//! `lock`: runs a command under a lock, or shows who holds it.
+//! `lock`: runs a command under a lock, shows who holds it, or releases it.
 
 use crate::child::Watchdog;
 use crate::escape::escape_bytes;
@@ -21,7 +21,7 @@ use synod_proto::v1;
 pub(super) enum Command {
     /// Wait for a lock, and run a command while holding it.
     Run(Run),
-    /// Print a lock's name, token, number of waiters and value, unless it is free.
+    /// Print a lock's name, token, number of waiters, value, holder and waiters, unless it is free.
     Get {
         /// The lock's name.
         name: String,
@@ -30,8 +30,22 @@ pub(super) enum Command {
     },
     /// Print the locks that are held.
     List(Selection),
-    /// Print the locks that are held, then each new holder, and each that ends. A holder that has ended has the token 0.
+    /// Print the locks that are held, then each new holder or value, and each holder that ends, with the token 0.
     Watch(Selection),
+    /// Take a lock from its holder, and pass it to the next waiter.
+    #[command(
+        after_help = "The holder finds out only at its next renewal, and may work until then. Its appends under the \
+                            lock are rejected at once.\n\nExample:\n  synod lock release migration 7"
+    )]
+    Release {
+        /// The lock's name.
+        name: String,
+        /// The holder's token, as `synod lock get` prints it. A later holder keeps the lock.
+        #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+        token: u64,
+        #[command(flatten)]
+        common: status::Options,
+    },
 }
 
 #[derive(Clone, Debug, Args)]
@@ -77,13 +91,16 @@ pub(super) struct CommandFailed(pub(super) u8);
 
 pub(super) async fn run(command: Command) -> anyhow::Result<()> {
     let status::Options { member, output } = match &command {
-        Command::Run(Run { common, .. }) | Command::Get { common, .. } => common,
+        Command::Run(Run { common, .. }) | Command::Get { common, .. } | Command::Release { common, .. } => {
+            common
+        }
         Command::List(selection) | Command::Watch(selection) => &selection.common,
     };
     let client = member.client()?;
     let result = match &command {
         Command::Run(options) => run_under_lock(&client, options).await,
         Command::Get { name, .. } => get(&client, name, *output).await,
+        Command::Release { name, token, .. } => release(&client, name, *token, *output).await,
         Command::List(selection) => list(&client, &selection.prefix, *output).await,
         Command::Watch(selection) => watch(&client, &selection.prefix, *output).await,
     };
@@ -101,6 +118,16 @@ async fn get(client: &Client, name: &str, output: Format) -> anyhow::Result<()> 
         print_stderr(format_args!("synod: the lock {name} is free"));
     }
     held.iter().try_for_each(|lock| print(lock, output))
+}
+
+async fn release(client: &Client, name: &str, token: u64, output: Format) -> anyhow::Result<()> {
+    if !client.lock(name).force_release(token).await? {
+        bail!("the lock {name} is not held with the token {token}: `synod lock get {name}` shows its holder");
+    }
+    match output {
+        Format::Text => print_line(format_args!("lock {name} is released")),
+        Format::Json => print_response(&v1::ReleaseLockResponse { released: true }),
+    }
 }
 
 async fn run_under_lock(client: &Client, options: &Run) -> anyhow::Result<()> {
@@ -155,7 +182,7 @@ async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<
     // A watch waits out any outage, so a wrong socket must fail here.
     client.locks_with_prefix(prefix, Consistency::Linearizable).await?;
     let print_ended = |name: &String| match output {
-        Format::Text => print_line(format_args!("{name}\t0\t0\t")),
+        Format::Text => print_line(format_args!("{name}\t0\t0\t\t")),
         Format::Json => {
             let lock = Some(v1::Lock { name: name.clone(), ..v1::Lock::default() });
             print_item(&v1::LockChange { lock, ended: true })
@@ -165,8 +192,8 @@ async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<
         Format::Text => print(lock, output),
         Format::Json => print_item(&v1::LockChange { lock: Some(lock_message(lock)), ended: false }),
     };
-    let (mut events, mut tokens, mut is_stale) =
-        (client.watch_locks(prefix), BTreeMap::<String, u64>::new(), false);
+    let (mut events, mut holders, mut is_stale) =
+        (client.watch_locks(prefix), BTreeMap::<String, LockHolder>::new(), false);
     while let Some(event) = events.try_next().await? {
         if is_stale != (event == LockEvent::Stale) {
             is_stale = !is_stale;
@@ -175,21 +202,27 @@ async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<
         match event {
             // Print only how it differs from what was printed before.
             LockEvent::Snapshot(held) => {
-                let former = std::mem::replace(
-                    &mut tokens,
-                    held.iter().map(|lock| (lock.name.clone(), lock.token)).collect(),
-                );
-                let has_changed = |name: &String| former.get(name) != tokens.get(name);
-                former.keys().filter(|name| has_changed(name)).try_for_each(print_ended)?;
-                held.iter().filter(|lock| has_changed(&lock.name)).try_for_each(print_acquired)?;
+                let current = held.iter().map(|lock| (lock.name.clone(), lock.clone())).collect();
+                let former = std::mem::replace(&mut holders, current);
+                for (name, lock) in &former {
+                    if holders.get(name).is_none_or(|now| now.token != lock.token) {
+                        print_ended(name)?;
+                    }
+                }
+                let is_known = |lock: &LockHolder| {
+                    former
+                        .get(&lock.name)
+                        .is_some_and(|old| old.token == lock.token && old.value == lock.value)
+                };
+                held.iter().filter(|lock| !is_known(lock)).try_for_each(print_acquired)?;
             }
             LockEvent::Acquired(lock) => {
                 print_acquired(&lock)?;
-                tokens.insert(lock.name, lock.token);
+                holders.insert(lock.name.clone(), lock);
             }
             LockEvent::Ended(lock) => {
                 print_ended(&lock.name)?;
-                tokens.remove(&lock.name);
+                holders.remove(&lock.name);
             }
             LockEvent::Stale => {}
         }
@@ -198,14 +231,18 @@ async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<
 }
 
 fn lock_message(lock: &LockHolder) -> v1::Lock {
-    let LockHolder { name, token, holder, value, ttl, waiters, .. } = lock.clone();
-    v1::Lock { name, token, holder, value, ttl: Some(synod_proto::duration(ttl)), waiters }
+    let LockHolder { name, token, holder, value, ttl, waiters, waiter_ids, .. } = lock.clone();
+    v1::Lock { name, token, holder, value, ttl: Some(synod_proto::duration(ttl)), waiters, waiter_ids }
 }
 
 fn print(lock: &LockHolder, output: Format) -> anyhow::Result<()> {
-    let LockHolder { name, token, value, waiters, .. } = lock;
+    let LockHolder { name, token, value, waiters, holder, waiter_ids, .. } = lock;
     match output {
-        Format::Text => print_line(format_args!("{name}\t{token}\t{waiters}\t{}", escape_bytes(value))),
+        Format::Text => {
+            let ids =
+                Vec::from_iter(std::iter::once(holder).chain(waiter_ids).map(String::as_str)).join("\t");
+            print_line(format_args!("{name}\t{token}\t{waiters}\t{}\t{ids}", escape_bytes(value)))
+        }
         Format::Json => print_item(&lock_message(lock)),
     }
 }

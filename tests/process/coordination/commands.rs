@@ -6,12 +6,14 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
-use synod_proto::v1::ReleaseLockRequest;
-use synod_proto::v1::locks_client::LocksClient;
 
 fn synod(member: &Member, arguments: &[&str]) -> Command {
     let mut command = binary();
-    command.args(arguments).env("SYNOD_SOCKET", &member.socket).stdout(Stdio::piped());
+    command
+        .args(arguments)
+        .env("SYNOD_SOCKET", &member.socket)
+        .env("HOSTNAME", "pod-7")
+        .stdout(Stdio::piped());
     command
 }
 
@@ -42,10 +44,11 @@ async fn command_runs_only_while_it_has_the_lock() {
                 .spawn()
                 .unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let token = lines.next().unwrap().unwrap().parse().unwrap();
-        assert_eq!(run(member, &["lock", "list"], 0), format!("l\t{token}\t0\tme\n"));
+        let token = lines.next().unwrap().unwrap();
+        let listed = run(member, &["lock", "list"], 0);
+        assert!(listed.starts_with(&format!("l\t{token}\t0\tme\tpod-7/")), "{listed}");
         assert_eq!(run(member, &["lock", "list", "--prefix=m"], 0), "");
-        assert_eq!(run(member, &["lock", "get", "l"], 0), format!("l\t{token}\t0\tme\n"));
+        assert_eq!(run(member, &["lock", "get", "l"], 0), listed);
         assert_eq!(run(member, &["lock", "run", "l", "--wait=0", "--", "echo", "ran"], 1), "");
         run(member, &["append", &format!("--lock=l={token}"), "current"], 0);
         run(member, &["append", "--lock=l=1", "former"], 1);
@@ -54,11 +57,8 @@ async fn command_runs_only_while_it_has_the_lock() {
         if let Some(signal) = signal {
             kill_process(Pid::from_child(&child), signal).unwrap();
         } else {
-            let mut locks = LocksClient::new(synod_client::wire::channel(&member.socket).unwrap());
-            locks
-                .release_lock(ReleaseLockRequest { name: "l".into(), token, holder: String::new() })
-                .await
-                .unwrap();
+            run(member, &["lock", "release", "l", "1"], 1);
+            assert_eq!(run(member, &["lock", "release", "l", &token], 0), "lock l is released\n");
         }
         assert_eq!((child.wait().unwrap().code(), lines.count()), (code, 0));
     }

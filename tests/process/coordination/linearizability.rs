@@ -81,7 +81,10 @@ impl Recorder {
             }
             let outcome = |ok: bool| json!({"ok": ok, "version": token});
             let call = self.begin().await;
-            match locks.renew_lock(once(RenewLockRequest { name: lock.clone(), token, ttl: None })).await {
+            match locks
+                .renew_lock(once(RenewLockRequest { name: lock.clone(), token, ttl: None, value: None }))
+                .await
+            {
                 Err(status)
                     if Failure::from_status(&status)
                         .is_none_or(|why| why.kind() != Reason::LeaseLost.of(Resource::Lock)) => {}

@@ -28,10 +28,17 @@ async fn waiters_at_any_member_are_served_in_order() {
     }
     waiters.remove(1).1.abort();
     await_waiters(&lock, 3).await;
+    let next_id = lock.get(Linearizable).await.unwrap().unwrap().waiter_ids.remove(0);
+    guard.set_value("changed").await.unwrap();
+    let changed = next(&mut holders).await.unwrap();
+    assert_eq!((changed.token, changed.value), (1, "changed".into()));
+    assert_invalid(guard.set_value(vec![0; 1_025]).await, "`value`");
     for (value, waiter) in waiters {
         let former = guard.token();
         assert!(guard.release().await.unwrap());
-        assert_eq!(next(&mut holders).await.unwrap().value, value);
+        let successor = next(&mut holders).await.unwrap();
+        assert_eq!(successor.value, value);
+        assert_eq!(successor.holder == next_id, value == "a");
         guard = waiter.await.unwrap();
         assert_eq!(
             rejection(append_under(&client, "leader", former).await),
@@ -57,4 +64,24 @@ async fn holder_is_notified_before_the_lock_passes_on() {
     let successor = other.try_acquire(lasting(""), TIMEOUT).await.unwrap().unwrap();
     assert!(!guard.is_held() && successor.token() > guard.token());
     tokio::time::timeout(TIMEOUT, guard.lost()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
+async fn holder_resumes_after_an_outage() {
+    let cluster = Cluster::start_formed(3).await;
+    let leader = cluster.leader().await;
+    let others = [1, 2].map(|offset| &cluster.members[(leader + offset) % 3]);
+    let lock = connect(&cluster.members[leader]).lock("search/a");
+    let mut guard =
+        lock.acquire(LockOptions { ttl: Some(Duration::from_secs(8)), ..lasting("") }).await.unwrap();
+    others.iter().for_each(|member| member.pause());
+    tokio::time::timeout(TIMEOUT, guard.lost()).await.unwrap();
+    others.iter().for_each(|member| member.signal(rustix::process::Signal::CONT));
+    assert!(guard.resume().await.unwrap() && guard.is_held());
+    assert_eq!(lock.get(Linearizable).await.unwrap().unwrap().token, guard.token());
+
+    assert!(lock.force_release(guard.token()).await.unwrap());
+    tokio::time::timeout(TIMEOUT, guard.lost()).await.unwrap();
+    assert!(!guard.resume().await.unwrap() && !guard.is_held());
 }

@@ -28,6 +28,8 @@ func (a *adapter) coordinationCalls() map[string]func(call) later {
 		"lock_acquire":    unordered(a.lockAcquire),
 		"lock_release":    unordered(func(c call) (any, error) { return object{}, a.heldLock(c).Release(c.ctx) }),
 		"lock_state":      unordered(func(c call) (any, error) { return object{"lost": a.heldLock(c).Context().Err() != nil}, nil }),
+		"lock_resume":     unordered(a.lockResume),
+		"lock_set_value":  unordered(func(c call) (any, error) { return object{}, a.heldLock(c).SetValue(c.ctx, []byte(c.Value)) }),
 		"lock_get":        unordered(lockGet),
 		"locks":           unordered(locks),
 		"lock_watch":      unordered(a.lockWatch),
@@ -70,10 +72,15 @@ func (a *adapter) lockAcquire(c call) (_ any, err error) {
 	return object{"token": held.Token}, nil
 }
 
+func (a *adapter) lockResume(c call) (any, error) {
+	isHeld, err := a.heldLock(c).Resume(c.ctx)
+	return object{"held": isHeld}, err
+}
+
 func lockJSON(lock synod.LockInfo) object {
 	return object{
 		"name": lock.Name, "token": lock.Token, "value": string(lock.Value), "ttl_ms": lock.TTL.Milliseconds(), "waiters": lock.Waiters,
-		"stale": lock.Stale,
+		"stale": lock.Stale, "holder": lock.Holder, "waiter_ids": lock.WaiterIDs,
 	}
 }
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import math
+import secrets
+import socket
 import threading
 import time
-import uuid
 from collections.abc import MutableMapping, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
@@ -28,6 +29,8 @@ _WAIT_ROUND = 5.0
 _USABLE_TTL = 0.9
 #: The longest TTL of an acquisition, and of a renewal.
 _FIRST_TTL, _MAX_TTL = timedelta(seconds=15), timedelta(hours=24)
+#: The part of a holder's id that names its host, which on Kubernetes is the pod. An id has at most 64 bytes.
+_HOST = "".join(letter for letter in socket.gethostname() if "!" <= letter <= "~")[:47]
 
 
 @dataclass(frozen=True)
@@ -47,6 +50,10 @@ class LockInfo:
     stale: bool = False
     #: Only in a `LockUpdate`: this holder has released the lock, or has expired.
     ended: bool = False
+    #: The holder's id. The SDKs begin it with the name of their host and a slash.
+    holder: str = ""
+    #: The ids of the waiters, in the order in which they get the lock. Watches leave it empty.
+    waiter_ids: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -55,7 +62,7 @@ class LockUpdate:
 
     #: Discard the copy first, because `locks` are all holders.
     reset: bool
-    #: Holders that have arrived or ended, in this order.
+    #: Holders that have arrived, changed their values or ended, in this order.
     locks: Sequence[LockInfo]
     #: The member is unreachable or cut off from the leader, so the copy may be out of date until the next update.
     stale: bool = False
@@ -77,7 +84,8 @@ class LockToken:
 
     #: The lock's name.
     name: str
-    #: The fencing token. It grows with each acquisition, so other systems can reject a former holder by it.
+    #: The fencing token. It is higher than that of every earlier acquisition of any lock, so other systems can reject
+    #: a former holder by it.
     token: int
 
 
@@ -87,21 +95,28 @@ class HeldLock(LockToken):
     def __init__(self, connection: Connection, lock: LockInfo, start: float) -> None:
         super().__init__(lock.name, lock.token)
         #: Set before the lock can pass to another client: when it could not be renewed, was released, or the client was
-        #: closed. The work must then stop.
+        #: closed. The work must then stop. `resume` can clear it.
         self.lost = threading.Event()
-        self._connection, self._scope = connection, connection.scope()
+        self._connection, self._scope, self._ttl = connection, connection.scope(), lock.ttl
+        #: Orders a release and the restart of the renewals.
+        self._mutex = threading.Lock()
+        self._is_released = False
+        self._start_renewals(start)
+
+    def _start_renewals(self, start: float) -> None:
+        ended: Future[None] = Future()
         #: Completes when the renewals have stopped.
-        self._ended: Future[None] = Future()
+        self._ended = ended
 
         def keep() -> None:
             try:
                 with suppress(SynodError):
-                    self._renew(lock.ttl, start)
+                    self._renew(self._ttl, start)
             finally:
                 self.lost.set()
-                self._ended.set_result(None)
+                ended.set_result(None)
 
-        connection.workers.run(keep)
+        self._connection.workers.run(keep)
 
     def __enter__(self) -> HeldLock:
         return self
@@ -113,10 +128,51 @@ class HeldLock(LockToken):
         """Stops the renewals, and passes the lock on. It succeeds if the lock is already lost or released. If it fails,
         the lock expires after its TTL."""
         timeout = self._connection.timeout(timeout)
-        self.lost.set()
+        with self._mutex:
+            self._is_released = True
+            self.lost.set()
         self._scope.cancel(closed("lock").error())
         request = locks_pb2.ReleaseLockRequest(name=self.name, token=self.token)
         self._connection.request(self._connection.locks.ReleaseLock, request, timeout)
+
+    def resume(self, *, timeout: float | None = None) -> bool:
+        """After `lost`, waits until the log says whether it still has the lock for this holder, as it has after an
+        outage. If so, nobody else has held it meanwhile: `lost` is cleared, and the lock is renewed again with the same
+        token. `timeout` is when to fail with the cause of an outage; by default never."""
+        deadline = time.monotonic() + (math.inf if timeout is None else self._connection.timeout(timeout))
+        while self.lost.is_set():
+            if self._is_released or (start := self._renew_by(deadline)) is None:
+                return False
+            with self._mutex:
+                # If too little of the TTL is certain to be left, the next request restarts it.
+                if time.monotonic() - start < self._ttl * 2 / 3 and self.lost.is_set() and not self._is_released:
+                    self.lost.clear()
+                    self._start_renewals(start)
+        return True
+
+    def _renew_by(self, deadline: float) -> float | None:
+        """Returns when the successful request was sent; None if the log no longer has the lock for this holder."""
+        connection, request = self._connection, locks_pb2.RenewLockRequest(name=self.name, token=self.token)
+        backoff = Backoff()
+        while True:
+            sent_at = time.monotonic()
+            try:
+                timeout = min(max(deadline - sent_at, 0.001), ATTEMPT_TIMEOUT)
+                connection.attempt(connection.scope(), connection.locks.RenewLock, request, timeout)
+                return sent_at
+            except AttemptError as failed:
+                if failed.reason is Reason.LEASE_LOST or self._is_released:
+                    return None
+                delay = backoff.next(failed.retry_after)
+                if failed.is_final or time.monotonic() + delay >= deadline:
+                    raise failed.error() from None
+                connection.scope().sleep(delay)
+
+    def set_value(self, value: bytes | str, *, timeout: float | None = None) -> None:
+        """Replaces the value that others see; at most 1 KiB. The token stays, and watches get the new value. It fails
+        with LEASE_LOST if the lock has expired or is released."""
+        request = locks_pb2.RenewLockRequest(name=self.name, token=self.token, value=_validate.data("value", value))
+        self._connection.request(self._connection.locks.RenewLock, request, timeout)
 
     def _release_or_warn(self) -> None:
         try:
@@ -182,7 +238,7 @@ class Lock:
     def _acquire(
         self, value: bytes | str, ttl: float | timedelta | None, wait: float, timeout: float
     ) -> HeldLock | None:
-        connection, holder = self._connection, uuid.uuid4().hex
+        connection, holder = self._connection, f"{_HOST}/{secrets.token_hex(8)}"
         request = locks_pb2.AcquireLockRequest(
             name=self.name, holder=holder, value=_validate.data("value", value), ttl=_validate.duration("ttl", ttl)
         )
@@ -239,15 +295,16 @@ class Lock:
         return _info(self._connection.request(self._connection.locks.GetLock, request, timeout).lock)
 
     def watch(self, *, timeout: float | None = None) -> Stream[LockInfo]:
-        """The lock's state, now and when its holder changes. Returns when the first has arrived, within `timeout`. It
-        reconnects by itself, and may miss holders."""
+        """The lock's state, now and when its holder or value changes. Returns when the first has arrived, within
+        `timeout`. It reconnects by itself, and may miss holders."""
         timeout = self._connection.timeout(timeout)
         return Stream(self._connection, self._changes)._open(timeout)
 
     def _changes(self, link: Link) -> Source[LockInfo]:
         last: LockInfo | None = None
         for message in follow(link, link.connection.locks.WatchLock, locks_pb2.WatchLockRequest(name=self.name)):
-            if message is not None and (last is None or last.stale or message.lock.token != last.token):
+            known = None if last is None or last.stale else (last.token, last.value)
+            if message is not None and (message.lock.token, message.lock.value) != known:
                 last = _info(message.lock)
                 yield Page([last])
             elif link.is_stale and last is not None and not last.stale:
@@ -298,4 +355,5 @@ def list_locks(connection: Connection, prefix: str, consistency: Consistency, ti
 
 
 def _info(wire: locks_pb2.Lock) -> LockInfo:
-    return LockInfo(wire.name, wire.token, wire.value, wire.ttl.ToTimedelta().total_seconds(), wire.waiters)
+    ttl, waiter_ids = wire.ttl.ToTimedelta().total_seconds(), tuple(wire.waiter_ids)
+    return LockInfo(wire.name, wire.token, wire.value, ttl, wire.waiters, holder=wire.holder, waiter_ids=waiter_ids)

@@ -484,9 +484,29 @@ class AsyncHeldLock(LockToken):
         self._blocking = blocking
         #: See `synod.HeldLock.lost`.
         self.lost = asyncio.Event()
+        self._follow_renewals()
+
+    def _follow_renewals(self) -> None:
+        def notify(_: object) -> None:
+            # The lock may have been resumed since those renewals ended.
+            if self._blocking.lost.is_set():
+                self.lost.set()
+
         woken, wake = _waker()
-        woken.add_done_callback(lambda _: self.lost.set())
-        blocking._ended.add_done_callback(wake)
+        woken.add_done_callback(notify)
+        self._blocking._ended.add_done_callback(wake)
+
+    async def resume(self, *, timeout: float | None = None) -> bool:
+        """See `synod.HeldLock.resume`."""
+        if not await _in_thread(self._blocking._connection, lambda: self._blocking.resume(timeout=timeout)):
+            return False
+        self.lost.clear()
+        self._follow_renewals()
+        return True
+
+    async def set_value(self, value: bytes | str, *, timeout: float | None = None) -> None:
+        """See `synod.HeldLock.set_value`."""
+        await _in_thread(self._blocking._connection, lambda: self._blocking.set_value(value, timeout=timeout))
 
     async def __aenter__(self) -> Self:
         return self

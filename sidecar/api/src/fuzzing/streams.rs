@@ -117,9 +117,13 @@ impl RequestGenerator {
     pub(super) fn lock_operation(&mut self) -> Operation {
         let (holder, number) = (self.common_name(), self.likely_number());
         let action = match self.byte() % 8 {
-            0 => LockAction::Renew { token: number, ttl: None },
+            0 => LockAction::Renew { token: number, ttl: None, value: None },
             1 => LockAction::Release(number),
-            2 => LockAction::Renew { token: number, ttl: Some(Duration::from_secs(self.likely_number())) },
+            2 => LockAction::Renew {
+                token: number,
+                ttl: Some(Duration::from_secs(self.likely_number())),
+                value: None,
+            },
             3 => LockAction::Leave(holder),
             kind => {
                 let (value, ttl) = (self.name().into(), Duration::from_secs(self.likely_number()));

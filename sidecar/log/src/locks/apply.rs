@@ -1,6 +1,6 @@
 //! What every member does with a chosen operation on a lock, and when log time advances.
 
-use super::command::{LockAction, LockOperation, LockRequest};
+use super::command::{LockAction, LockOperation, LockRequest, LockValue};
 use super::{Contender, Lock, Locks};
 use crate::arithmetic::log_time_after;
 use crate::grants::Owner;
@@ -14,7 +14,7 @@ use core::time::Duration;
 enum Change<'a> {
     None,
     Add { request: &'a LockRequest, wait: Duration },
-    Renew { position: usize, ttl: Duration, wait: Duration },
+    Renew { position: usize, ttl: Duration, wait: Duration, value: Option<&'a LockValue> },
     Remove { position: usize },
 }
 
@@ -38,7 +38,7 @@ impl Locks {
                 inject!(LastWaiterFirst, end = end.min(1));
                 lock.contenders.insert(end, contender);
             }
-            Change::Renew { position, ttl, wait } => {
+            Change::Renew { position, ttl, wait, value } => {
                 let contender = &mut lock.contenders[position];
                 // A delayed copy of the acquisition must not take back what a renewal has promised.
                 let longest = contender.request.ttl.max(ttl);
@@ -46,6 +46,9 @@ impl Locks {
                 contender.request.ttl = longest;
                 contender.waits_until = Some(log_time_after(context.now, wait));
                 contender.renew(context.now);
+                if let Some(value) = value {
+                    self.set_value(name, &mut lock, value);
+                }
             }
             Change::Remove { position } => self.remove(name, &mut lock, |at, _| at == position),
         }
@@ -74,20 +77,32 @@ impl Locks {
         Ok(match &operation.action {
             LockAction::Acquire { request, wait } => match find(&request.holder) {
                 Some(position @ 1..) if wait.is_zero() => Change::Remove { position },
-                Some(position) => Change::Renew { position, ttl: request.ttl, wait: *wait },
+                Some(position) => Change::Renew { position, ttl: request.ttl, wait: *wait, value: None },
                 None if wait.is_zero() && !contenders.is_empty() => Change::None,
                 None if contenders.len() <= limits::LOCK_WAITERS && self.admits(context) => {
                     Change::Add { request, wait: *wait }
                 }
                 None => return Err(ApplyError::TooManyLocks),
             },
-            LockAction::Renew { token, ttl } if holds(*token) => {
-                Change::Renew { position: 0, ttl: ttl.unwrap_or_default(), wait: Duration::ZERO }
+            LockAction::Renew { token, ttl, value } if holds(*token) => {
+                let (ttl, value) = (ttl.unwrap_or_default(), value.as_ref());
+                Change::Renew { position: 0, ttl, wait: Duration::ZERO, value }
             }
             LockAction::Renew { .. } => return Err(ApplyError::LockLost),
             LockAction::Release(token) => remove(holds(*token).then_some(0)),
             LockAction::Leave(holder) => remove(find(holder)),
         })
+    }
+
+    /// Replaces the holder's value. The retry of a request changes nothing, so watches do not get it.
+    fn set_value(&mut self, name: &str, lock: &mut Lock, LockValue(value): &LockValue) {
+        let Some(holder) = lock.contenders.first_mut().filter(|holder| holder.request.value != *value) else {
+            return;
+        };
+        holder.request.value = value.clone();
+        inject!(LockValueUnreported, return);
+        self.value_changes = Some(self.value_changes().saturating_add(1));
+        self.changes.record(name, lock.status(), false);
     }
 
     fn admits(&self, context: &Context) -> bool {

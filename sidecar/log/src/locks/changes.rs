@@ -9,7 +9,7 @@ use alloc::collections::VecDeque;
 use alloc::string::String;
 use alloc::sync::Arc;
 
-/// The arrival or the end of a holder.
+/// The arrival of a holder, a change of its value, or its end.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HolderChange {
     /// The lock's name.
@@ -43,11 +43,11 @@ impl core::fmt::Debug for HolderChanges {
 }
 
 impl HolderChanges {
-    /// An empty buffer for a table of locks. Each token has arrived once, and has ended unless it is held. So the revision
-    /// follows from the table, and a watch can tell whether a snapshot has skipped any change.
-    pub(super) fn starting_at(last_token: u64, held: usize) -> HolderChanges {
+    /// An empty buffer for a table of locks. Each token has arrived once, and has ended unless it is held, and the table
+    /// counts the changes of values. So the revision follows from the table, and a watch can tell whether a snapshot has skipped any change.
+    pub(super) fn starting_at(last_token: u64, held: usize, value_changes: u64) -> HolderChanges {
         // A damaged snapshot may have more locks than tokens.
-        let revision = (2 * u128::from(last_token)).saturating_sub(held as u128);
+        let revision = (2 * u128::from(last_token)).saturating_sub(held as u128) + u128::from(value_changes);
         HolderChanges { revision, recent: VecDeque::new() }
     }
 

@@ -1,11 +1,14 @@
 //! The operations on locks, and their bounds.
 
 use crate::state_machine::{CommandError, LockStatus};
-use crate::{limits, names};
+use crate::{Settings, limits, names};
 use alloc::string::String;
 use bytes::Bytes;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+
+/// The format level from which a holder can change its value.
+const VALUE_CHANGE_LEVEL: u32 = 13;
 
 /// One acquisition of a lock, which an append may require.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -31,6 +34,11 @@ pub struct LockRequest {
     #[n(2)]
     pub ttl: Duration,
 }
+
+/// A holder's new value.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(transparent)]
+pub struct LockValue(#[cbor(n(0), with = "crate::encoding::byte_string")] pub Bytes);
 
 /// An operation on one lock.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -66,6 +74,9 @@ pub enum LockAction {
         /// Its TTL from now on, if that is longer.
         #[n(1)]
         ttl: Option<Duration>,
+        /// Its value from now on.
+        #[n(2)]
+        value: Option<LockValue>,
     },
     /// Removes the holder with this token.
     #[n(2)]
@@ -89,6 +100,13 @@ fn check_ttl(ttl: Duration) -> Result<(), CommandError> {
     }
 }
 
+fn check_value(value: &[u8]) -> Result<(), CommandError> {
+    match value.len() <= limits::LOCK_VALUE_BYTES {
+        true => Ok(()),
+        false => Err(CommandError::Field("a lock's `value` has at most 1 KiB: keep larger data in a table")),
+    }
+}
+
 impl LockRequest {
     /// Whether a lock in this state gives the client all that it has asked for.
     pub fn is_granted(&self, status: &LockStatus) -> bool {
@@ -102,23 +120,30 @@ impl LockRequest {
                 "the `ttl` of an acquisition is at most 15 s: acquire the lock without it, then renew it with the longer `ttl`",
             ));
         }
-        if self.value.len() > limits::LOCK_VALUE_BYTES {
-            return Err(CommandError::Field(
-                "a lock's `value` has at most 1 KiB: keep larger data in a table",
-            ));
-        }
+        check_value(&self.value)?;
         check_holder(&self.holder)
     }
 }
 
 impl LockOperation {
+    pub(crate) fn level(&self) -> u32 {
+        match self.action {
+            LockAction::Renew { value: Some(_), .. } => VALUE_CHANGE_LEVEL,
+            LockAction::Acquire { .. }
+            | LockAction::Renew { value: None, .. }
+            | LockAction::Release(_)
+            | LockAction::Leave(_) => Settings::MIN_FORMAT_LEVEL,
+        }
+    }
+
     /// Size of the parts of variable size, in bytes.
     pub(crate) fn size(&self) -> usize {
         self.name.len()
             + match &self.action {
                 LockAction::Acquire { request, .. } => request.holder.len() + request.value.len(),
                 LockAction::Leave(holder) => holder.len(),
-                LockAction::Renew { .. } | LockAction::Release(_) => 0,
+                LockAction::Renew { value, .. } => value.as_ref().map_or(0, |value| value.0.len()),
+                LockAction::Release(_) => 0,
             }
     }
 
@@ -127,7 +152,10 @@ impl LockOperation {
         match &self.action {
             LockAction::Acquire { request, .. } => request.validate(),
             LockAction::Leave(holder) => check_holder(holder),
-            LockAction::Renew { ttl, .. } => ttl.map_or(Ok(()), check_ttl),
+            LockAction::Renew { ttl, value, .. } => {
+                ttl.map_or(Ok(()), check_ttl)?;
+                value.as_ref().map_or(Ok(()), |value| check_value(&value.0))
+            }
             LockAction::Release(_) => Ok(()),
         }
     }

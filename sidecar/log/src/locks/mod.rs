@@ -14,7 +14,7 @@ mod invariants;
 
 pub use crate::state_machine::{LockReply, LockStatus};
 pub use changes::{HolderChange, HolderChanges};
-pub use command::{LockAction, LockOperation, LockRequest, LockToken};
+pub use command::{LockAction, LockOperation, LockRequest, LockToken, LockValue};
 
 use crate::arithmetic::log_time_after;
 use crate::grants::Owner;
@@ -82,6 +82,9 @@ pub struct Locks {
     /// The newest token of any lock, so that a free lock needs no record.
     #[n(1)]
     last_token: u64,
+    /// How often holders have changed their values. It is `None` until the first time, so that earlier states keep their bytes.
+    #[n(2)]
+    value_changes: Option<u64>,
     /// The next expiry in each lock. Derived.
     #[cbor(skip)]
     expiries: BTreeSet<(Duration, String)>,
@@ -96,6 +99,19 @@ impl Locks {
     /// The state of a lock, which may be free.
     pub fn status(&self, name: &str) -> LockStatus {
         self.by_name.get(name).map(Lock::status).unwrap_or_default()
+    }
+
+    /// Whether a lock still has the token and the value of `status`.
+    pub fn has_holder(&self, name: &str, status: &LockStatus) -> bool {
+        let Some(lock) = self.by_name.get(name) else { return status.token == 0 };
+        let has_value = lock.contenders.first().is_some_and(|holder| holder.request.value == status.value);
+        lock.token == status.token && has_value
+    }
+
+    /// The ids of the clients that wait for a lock, in the order of their arrival.
+    pub fn waiter_ids(&self, name: &str) -> Vec<String> {
+        let contenders = self.by_name.get(name).into_iter().flat_map(|lock| &lock.contenders);
+        contenders.skip(1).map(|waiter| waiter.request.holder.clone()).collect()
     }
 
     /// The current token of a lock; `None` if it is free.
@@ -126,7 +142,12 @@ impl Locks {
     }
 
     fn forget_changes(&mut self) {
-        self.changes = HolderChanges::starting_at(self.last_token, self.held());
+        self.changes = HolderChanges::starting_at(self.last_token, self.held(), self.value_changes());
+    }
+
+    /// How often holders have changed their values.
+    pub fn value_changes(&self) -> u64 {
+        self.value_changes.unwrap_or(0)
     }
 
     /// The number of held locks.

@@ -253,6 +253,7 @@ impl Operation {
             Operation::Session(operation) => operation.level(),
             Operation::Consumer(operation) => operation.level(),
             Operation::Queue(operation) => operation.level(),
+            Operation::Lock(operation) => operation.level(),
             Operation::Granted(_, operation) => operation.level(),
             Operation::Append(_)
             | Operation::Grants(_)
@@ -263,7 +264,6 @@ impl Operation {
             | Operation::Checkpoint(_)
             | Operation::Archive(_)
             | Operation::Demotion(_)
-            | Operation::Lock(_)
             | Operation::Schedule(_)
             | Operation::History(_)
             | Operation::Clock(_)

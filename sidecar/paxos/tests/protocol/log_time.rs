@@ -120,7 +120,7 @@ fn a_lock_expires_within_its_bound() {
         let request = LockRequest { holder: "holder".into(), value: "".into(), ttl: TIME_STEP };
         let action = LockAction::Acquire { request, wait: Duration::ZERO };
         run(lab, Operation::Lock(Box::new(LockOperation { name: "lock".into(), action })));
-        let action = LockAction::Renew { token: 1, ttl: Some(SPAN) };
+        let action = LockAction::Renew { token: 1, ttl: Some(SPAN), value: None };
         run(lab, Operation::Lock(Box::new(LockOperation { name: "lock".into(), action })))
     };
     check(|_| {}, acquire, |state| state.locks().held() > 0, Duration::ZERO);

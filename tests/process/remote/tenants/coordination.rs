@@ -25,7 +25,7 @@ async fn grant_reaches_only_its_own_and_ticks_end_with_it() {
     let denied = [
         b.acquire(name()).await.map(drop),
         b.release(name()).await,
-        b.call("Locks/RenewLock", RenewLockRequest { name: name(), token, ttl: None }).await,
+        b.call("Locks/RenewLock", RenewLockRequest { name: name(), token, ttl: None, value: None }).await,
         b.call("Locks/GetLock", GetLockRequest { name: name(), consistency: None }).await,
         b.call("Locks/WatchLock", WatchLockRequest { name: name() }).await,
         b.call(
@@ -80,7 +80,9 @@ async fn full_disk_keeps_locks_and_rows_and_delays_ticks() {
     await_metric(&lab.members()[0], "synod_schedule_overdue_seconds", |overdue| overdue >= 2).await;
 
     assert_eq!(reason(a.put_schedule(a.own("y"), EACH_SECOND, "ticks").await), Reason::DiskFull.into());
-    a.call::<()>("Locks/RenewLock", RenewLockRequest { name: a.own("x"), token, ttl: None }).await.unwrap();
+    a.call::<()>("Locks/RenewLock", RenewLockRequest { name: a.own("x"), token, ttl: None, value: None })
+        .await
+        .unwrap();
     a.release(a.own("x")).await.unwrap();
     assert!(a.acquire(a.own("x")).await.unwrap() > token);
     assert!(table.put("k", "w", version).await.unwrap_err().to_string().contains("DISK_FULL"));

@@ -34,7 +34,7 @@ async fn exhausted_rates_delay_no_renewal() {
     }
     let throttled = || lab.members()[0].metric("synod_grant_throttled_total{grant=\"app\"}");
     let before = throttled();
-    let renew = RenewLockRequest { name: app.own("lock"), token, ttl: None };
+    let renew = RenewLockRequest { name: app.own("lock"), token, ttl: None, value: None };
     let action = Some(settle_request::Action::Extend(Default::default()));
     app.call::<()>("Locks/RenewLock", renew.clone()).await.unwrap();
     app.call::<()>("Queues/Settle", SettleRequest { queue: app.own("jobs"), receipts, action })

@@ -205,7 +205,7 @@ impl Tenant {
     async fn acquire(&self, name: String) -> Outcome<u64> {
         let (token, ttl) =
             (self.acquire_briefly(name.clone()).await?, Some(synod_proto::duration(TIMEOUT * 60)));
-        self.call::<()>("Locks/RenewLock", RenewLockRequest { name, token, ttl }).await?;
+        self.call::<()>("Locks/RenewLock", RenewLockRequest { name, token, ttl, value: None }).await?;
         Ok(token)
     }
 

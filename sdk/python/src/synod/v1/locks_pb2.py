@@ -26,7 +26,7 @@ from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb
 from synod.v1 import log_pb2 as synod_dot_v1_dot_log__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14synod/v1/locks.proto\x12\x08synod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x12synod/v1/log.proto\"{\n\x04Lock\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\x12\x0e\n\x06holder\x18\x03 \x01(\t\x12\r\n\x05value\x18\x04 \x01(\x0c\x12&\n\x03ttl\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0f\n\x07waiters\x18\x06 \x01(\r\"\xa8\x01\n\x12\x41\x63quireLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06holder\x18\x02 \x01(\t\x12\r\n\x05value\x18\x03 \x01(\x0c\x12&\n\x03ttl\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\'\n\x04wait\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0ckeep_waiting\x18\x06 \x01(\x08\"\x91\x01\n\x13\x41\x63quireLockResponse\x12\x10\n\x08\x61\x63quired\x18\x01 \x01(\x08\x12\x1c\n\x04lock\x18\x02 \x01(\x0b\x32\x0e.synod.v1.Lock\x12)\n\x06waited\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x1f\n\x07held_by\x18\x04 \x01(\x0b\x32\x0e.synod.v1.Lock\"W\n\x10RenewLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\x12&\n\x03ttl\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\";\n\x11RenewLockResponse\x12&\n\x03ttl\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\"A\n\x12ReleaseLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\x12\x0e\n\x06holder\x18\x03 \x01(\t\"\'\n\x13ReleaseLockResponse\x12\x10\n\x08released\x18\x01 \x01(\x08\"J\n\x0eGetLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\"/\n\x0fGetLockResponse\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock\"]\n\x10ListLocksRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0e\n\x06prefix\x18\x03 \x01(\t\"@\n\x11ListLocksResponse\x12\x1d\n\x05locks\x18\x01 \x03(\x0b\x32\x0e.synod.v1.Lock\x12\x0c\n\x04next\x18\x02 \x01(\t\" \n\x10WatchLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"1\n\x11WatchLockResponse\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock\"#\n\x11WatchLocksRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\"9\n\nLockChange\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock\x12\r\n\x05\x65nded\x18\x02 \x01(\x08\"^\n\x12WatchLocksResponse\x12\x0f\n\x07restart\x18\x01 \x01(\x08\x12%\n\x07\x63hanges\x18\x02 \x03(\x0b\x32\x14.synod.v1.LockChange\x12\x10\n\x08\x63omplete\x18\x03 \x01(\x08\x32\xfe\x03\n\x05Locks\x12J\n\x0b\x41\x63quireLock\x12\x1c.synod.v1.AcquireLockRequest\x1a\x1d.synod.v1.AcquireLockResponse\x12\x44\n\tRenewLock\x12\x1a.synod.v1.RenewLockRequest\x1a\x1b.synod.v1.RenewLockResponse\x12J\n\x0bReleaseLock\x12\x1c.synod.v1.ReleaseLockRequest\x1a\x1d.synod.v1.ReleaseLockResponse\x12>\n\x07GetLock\x12\x18.synod.v1.GetLockRequest\x1a\x19.synod.v1.GetLockResponse\x12\x44\n\tListLocks\x12\x1a.synod.v1.ListLocksRequest\x1a\x1b.synod.v1.ListLocksResponse\x12\x46\n\tWatchLock\x12\x1a.synod.v1.WatchLockRequest\x1a\x1b.synod.v1.WatchLockResponse0\x01\x12I\n\nWatchLocks\x12\x1b.synod.v1.WatchLocksRequest\x1a\x1c.synod.v1.WatchLocksResponse0\x01\x42\'\n\x0c\x64\x65v.synod.v1B\nLocksProtoP\x01\xaa\x02\x08Synod.V1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x14synod/v1/locks.proto\x12\x08synod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x12synod/v1/log.proto\"\x8f\x01\n\x04Lock\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\x12\x0e\n\x06holder\x18\x03 \x01(\t\x12\r\n\x05value\x18\x04 \x01(\x0c\x12&\n\x03ttl\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x0f\n\x07waiters\x18\x06 \x01(\r\x12\x12\n\nwaiter_ids\x18\x07 \x03(\t\"\xa8\x01\n\x12\x41\x63quireLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06holder\x18\x02 \x01(\t\x12\r\n\x05value\x18\x03 \x01(\x0c\x12&\n\x03ttl\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\'\n\x04wait\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x14\n\x0ckeep_waiting\x18\x06 \x01(\x08\"\x91\x01\n\x13\x41\x63quireLockResponse\x12\x10\n\x08\x61\x63quired\x18\x01 \x01(\x08\x12\x1c\n\x04lock\x18\x02 \x01(\x0b\x32\x0e.synod.v1.Lock\x12)\n\x06waited\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x1f\n\x07held_by\x18\x04 \x01(\x0b\x32\x0e.synod.v1.Lock\"u\n\x10RenewLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\x12&\n\x03ttl\x18\x03 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x12\n\x05value\x18\x04 \x01(\x0cH\x00\x88\x01\x01\x42\x08\n\x06_value\";\n\x11RenewLockResponse\x12&\n\x03ttl\x18\x01 \x01(\x0b\x32\x19.google.protobuf.Duration\"A\n\x12ReleaseLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05token\x18\x02 \x01(\x04\x12\x0e\n\x06holder\x18\x03 \x01(\t\"\'\n\x13ReleaseLockResponse\x12\x10\n\x08released\x18\x01 \x01(\x08\"J\n\x0eGetLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\"/\n\x0fGetLockResponse\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock\"]\n\x10ListLocksRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\t\x12*\n\x0b\x63onsistency\x18\x02 \x01(\x0b\x32\x15.synod.v1.Consistency\x12\x0e\n\x06prefix\x18\x03 \x01(\t\"@\n\x11ListLocksResponse\x12\x1d\n\x05locks\x18\x01 \x03(\x0b\x32\x0e.synod.v1.Lock\x12\x0c\n\x04next\x18\x02 \x01(\t\" \n\x10WatchLockRequest\x12\x0c\n\x04name\x18\x01 \x01(\t\"1\n\x11WatchLockResponse\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock\"#\n\x11WatchLocksRequest\x12\x0e\n\x06prefix\x18\x01 \x01(\t\"9\n\nLockChange\x12\x1c\n\x04lock\x18\x01 \x01(\x0b\x32\x0e.synod.v1.Lock\x12\r\n\x05\x65nded\x18\x02 \x01(\x08\"^\n\x12WatchLocksResponse\x12\x0f\n\x07restart\x18\x01 \x01(\x08\x12%\n\x07\x63hanges\x18\x02 \x03(\x0b\x32\x14.synod.v1.LockChange\x12\x10\n\x08\x63omplete\x18\x03 \x01(\x08\x32\xfe\x03\n\x05Locks\x12J\n\x0b\x41\x63quireLock\x12\x1c.synod.v1.AcquireLockRequest\x1a\x1d.synod.v1.AcquireLockResponse\x12\x44\n\tRenewLock\x12\x1a.synod.v1.RenewLockRequest\x1a\x1b.synod.v1.RenewLockResponse\x12J\n\x0bReleaseLock\x12\x1c.synod.v1.ReleaseLockRequest\x1a\x1d.synod.v1.ReleaseLockResponse\x12>\n\x07GetLock\x12\x18.synod.v1.GetLockRequest\x1a\x19.synod.v1.GetLockResponse\x12\x44\n\tListLocks\x12\x1a.synod.v1.ListLocksRequest\x1a\x1b.synod.v1.ListLocksResponse\x12\x46\n\tWatchLock\x12\x1a.synod.v1.WatchLockRequest\x1a\x1b.synod.v1.WatchLockResponse0\x01\x12I\n\nWatchLocks\x12\x1b.synod.v1.WatchLocksRequest\x1a\x1c.synod.v1.WatchLocksResponse0\x01\x42\'\n\x0c\x64\x65v.synod.v1B\nLocksProtoP\x01\xaa\x02\x08Synod.V1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,38 +34,38 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'synod.v1.locks_pb2', _globa
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\014dev.synod.v1B\nLocksProtoP\001\252\002\010Synod.V1'
-  _globals['_LOCK']._serialized_start=86
-  _globals['_LOCK']._serialized_end=209
-  _globals['_ACQUIRELOCKREQUEST']._serialized_start=212
-  _globals['_ACQUIRELOCKREQUEST']._serialized_end=380
-  _globals['_ACQUIRELOCKRESPONSE']._serialized_start=383
-  _globals['_ACQUIRELOCKRESPONSE']._serialized_end=528
-  _globals['_RENEWLOCKREQUEST']._serialized_start=530
-  _globals['_RENEWLOCKREQUEST']._serialized_end=617
-  _globals['_RENEWLOCKRESPONSE']._serialized_start=619
-  _globals['_RENEWLOCKRESPONSE']._serialized_end=678
-  _globals['_RELEASELOCKREQUEST']._serialized_start=680
-  _globals['_RELEASELOCKREQUEST']._serialized_end=745
-  _globals['_RELEASELOCKRESPONSE']._serialized_start=747
-  _globals['_RELEASELOCKRESPONSE']._serialized_end=786
-  _globals['_GETLOCKREQUEST']._serialized_start=788
-  _globals['_GETLOCKREQUEST']._serialized_end=862
-  _globals['_GETLOCKRESPONSE']._serialized_start=864
-  _globals['_GETLOCKRESPONSE']._serialized_end=911
-  _globals['_LISTLOCKSREQUEST']._serialized_start=913
-  _globals['_LISTLOCKSREQUEST']._serialized_end=1006
-  _globals['_LISTLOCKSRESPONSE']._serialized_start=1008
-  _globals['_LISTLOCKSRESPONSE']._serialized_end=1072
-  _globals['_WATCHLOCKREQUEST']._serialized_start=1074
-  _globals['_WATCHLOCKREQUEST']._serialized_end=1106
-  _globals['_WATCHLOCKRESPONSE']._serialized_start=1108
-  _globals['_WATCHLOCKRESPONSE']._serialized_end=1157
-  _globals['_WATCHLOCKSREQUEST']._serialized_start=1159
-  _globals['_WATCHLOCKSREQUEST']._serialized_end=1194
-  _globals['_LOCKCHANGE']._serialized_start=1196
-  _globals['_LOCKCHANGE']._serialized_end=1253
-  _globals['_WATCHLOCKSRESPONSE']._serialized_start=1255
-  _globals['_WATCHLOCKSRESPONSE']._serialized_end=1349
-  _globals['_LOCKS']._serialized_start=1352
-  _globals['_LOCKS']._serialized_end=1862
+  _globals['_LOCK']._serialized_start=87
+  _globals['_LOCK']._serialized_end=230
+  _globals['_ACQUIRELOCKREQUEST']._serialized_start=233
+  _globals['_ACQUIRELOCKREQUEST']._serialized_end=401
+  _globals['_ACQUIRELOCKRESPONSE']._serialized_start=404
+  _globals['_ACQUIRELOCKRESPONSE']._serialized_end=549
+  _globals['_RENEWLOCKREQUEST']._serialized_start=551
+  _globals['_RENEWLOCKREQUEST']._serialized_end=668
+  _globals['_RENEWLOCKRESPONSE']._serialized_start=670
+  _globals['_RENEWLOCKRESPONSE']._serialized_end=729
+  _globals['_RELEASELOCKREQUEST']._serialized_start=731
+  _globals['_RELEASELOCKREQUEST']._serialized_end=796
+  _globals['_RELEASELOCKRESPONSE']._serialized_start=798
+  _globals['_RELEASELOCKRESPONSE']._serialized_end=837
+  _globals['_GETLOCKREQUEST']._serialized_start=839
+  _globals['_GETLOCKREQUEST']._serialized_end=913
+  _globals['_GETLOCKRESPONSE']._serialized_start=915
+  _globals['_GETLOCKRESPONSE']._serialized_end=962
+  _globals['_LISTLOCKSREQUEST']._serialized_start=964
+  _globals['_LISTLOCKSREQUEST']._serialized_end=1057
+  _globals['_LISTLOCKSRESPONSE']._serialized_start=1059
+  _globals['_LISTLOCKSRESPONSE']._serialized_end=1123
+  _globals['_WATCHLOCKREQUEST']._serialized_start=1125
+  _globals['_WATCHLOCKREQUEST']._serialized_end=1157
+  _globals['_WATCHLOCKRESPONSE']._serialized_start=1159
+  _globals['_WATCHLOCKRESPONSE']._serialized_end=1208
+  _globals['_WATCHLOCKSREQUEST']._serialized_start=1210
+  _globals['_WATCHLOCKSREQUEST']._serialized_end=1245
+  _globals['_LOCKCHANGE']._serialized_start=1247
+  _globals['_LOCKCHANGE']._serialized_end=1304
+  _globals['_WATCHLOCKSRESPONSE']._serialized_start=1306
+  _globals['_WATCHLOCKSRESPONSE']._serialized_end=1400
+  _globals['_LOCKS']._serialized_start=1403
+  _globals['_LOCKS']._serialized_end=1913
 # @@protoc_insertion_point(module_scope)

@@ -11,20 +11,22 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Lock(_message.Message):
-    __slots__ = ("name", "token", "holder", "value", "ttl", "waiters")
+    __slots__ = ("name", "token", "holder", "value", "ttl", "waiters", "waiter_ids")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     HOLDER_FIELD_NUMBER: _ClassVar[int]
     VALUE_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
     WAITERS_FIELD_NUMBER: _ClassVar[int]
+    WAITER_IDS_FIELD_NUMBER: _ClassVar[int]
     name: str
     token: int
     holder: str
     value: bytes
     ttl: _duration_pb2.Duration
     waiters: int
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., holder: _Optional[str] = ..., value: _Optional[bytes] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waiters: _Optional[int] = ...) -> None: ...
+    waiter_ids: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., holder: _Optional[str] = ..., value: _Optional[bytes] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waiters: _Optional[int] = ..., waiter_ids: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AcquireLockRequest(_message.Message):
     __slots__ = ("name", "holder", "value", "ttl", "wait", "keep_waiting")
@@ -55,14 +57,16 @@ class AcquireLockResponse(_message.Message):
     def __init__(self, acquired: bool = ..., lock: _Optional[_Union[Lock, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., held_by: _Optional[_Union[Lock, _Mapping]] = ...) -> None: ...
 
 class RenewLockRequest(_message.Message):
-    __slots__ = ("name", "token", "ttl")
+    __slots__ = ("name", "token", "ttl", "value")
     NAME_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
     TTL_FIELD_NUMBER: _ClassVar[int]
+    VALUE_FIELD_NUMBER: _ClassVar[int]
     name: str
     token: int
     ttl: _duration_pb2.Duration
-    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    value: bytes
+    def __init__(self, name: _Optional[str] = ..., token: _Optional[int] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., value: _Optional[bytes] = ...) -> None: ...
 
 class RenewLockResponse(_message.Message):
     __slots__ = ("ttl",)

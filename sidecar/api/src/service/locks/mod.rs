@@ -5,9 +5,10 @@ mod prefix_watch;
 
 use super::read::consistency;
 use super::{RequestContext, ResponseStream, Service};
+use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::locks::{LockAction, LockOperation, LockReply, LockStatus};
+use synod_log::locks::{LockAction, LockOperation, LockReply, LockStatus, LockValue, Locks};
 use synod_log::value::Operation;
 use synod_log::{Reply, names};
 use synod_member::failure::{self, Result};
@@ -23,7 +24,13 @@ const PAGE_LOCKS: usize = 500;
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
 fn to_proto(name: String, LockStatus { token, holder, value, ttl, waiters }: LockStatus) -> Lock {
-    Lock { name, token, holder, value, ttl: (token > 0).then(|| synod_proto::duration(ttl)), waiters }
+    let ttl = (token > 0).then(|| synod_proto::duration(ttl));
+    Lock { name, token, holder, value, ttl, waiters, waiter_ids: Vec::new() }
+}
+
+/// A lock with the ids of its waiters, which would make the messages of a busy lock's handovers quadratic.
+fn with_waiters(locks: &Locks, name: &str) -> Lock {
+    Lock { waiter_ids: locks.waiter_ids(name), ..to_proto(name.to_owned(), locks.status(name)) }
 }
 
 async fn read_status(handle: &Handle, name: &str) -> Result<LockStatus> {
@@ -37,11 +44,12 @@ async fn read_page(
     context: RequestContext,
     prefix: String,
     after: String,
+    describe: fn(&Locks, &str) -> Lock,
 ) -> Result<(Vec<Lock>, u128)> {
     let page = handle.inspect(move |state| {
         let locks = state.locks();
         let names = locks.names(&prefix, &after).filter(|name| context.may_see(name)).take(PAGE_LOCKS);
-        let page = Vec::from_iter(names.map(|name| to_proto(name.clone(), locks.status(name))));
+        let page = Vec::from_iter(names.map(|name| describe(locks, name)));
         (page, locks.changes().revision())
     });
     Ok(page.await?.unwrap_or_default())
@@ -69,8 +77,8 @@ struct Watcher {
     handle: Handle,
     name: String,
     changes: LockChanges,
-    /// The token in the last message.
-    reported: Option<u64>,
+    /// The token and the value in the last message.
+    reported: Option<(u64, Bytes)>,
 }
 
 impl Watcher {
@@ -79,7 +87,8 @@ impl Watcher {
         loop {
             // Not the published state, which may be older than the last message.
             let status = read_status(&self.handle, &self.name).await?;
-            if self.reported.replace(status.token) != Some(status.token) {
+            let holder = (status.token, status.value.clone());
+            if self.reported.replace(holder.clone()) != Some(holder) {
                 return Ok(WatchLockResponse { lock: Some(to_proto(self.name.clone(), status)) });
             }
             tokio::select! {
@@ -112,12 +121,13 @@ impl Service {
     pub(crate) async fn renew_lock(
         &self,
         context: &RequestContext,
-        RenewLockRequest { name, token, ttl }: RenewLockRequest,
+        RenewLockRequest { name, token, ttl, value }: RenewLockRequest,
     ) -> Result<RenewLockResponse> {
         context.check_lock(&name)?;
         // The core rejects a TTL of 0, and names the bounds.
         let ttl = ttl.map(|ttl| synod_proto::span(&ttl).unwrap_or_default());
-        let reply = self.update_lock(context, &name, LockAction::Renew { token, ttl }).await?;
+        let value = value.map(LockValue);
+        let reply = self.update_lock(context, &name, LockAction::Renew { token, ttl, value }).await?;
         Ok(RenewLockResponse { ttl: Some(synod_proto::duration(reply.status.ttl)) })
     }
 
@@ -143,8 +153,9 @@ impl Service {
         context.check_lock(&name)?;
         let _permit = self.read_permit(context)?;
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
-        let status = read_status(&handle, &name).await?;
-        Ok(GetLockResponse { lock: Some(to_proto(name, status)) })
+        let free = to_proto(name.clone(), LockStatus::default());
+        let lock = handle.inspect(move |state| with_waiters(state.locks(), &name)).await?;
+        Ok(GetLockResponse { lock: lock.or(Some(free)) })
     }
 
     pub(crate) async fn list_locks(
@@ -155,7 +166,7 @@ impl Service {
         context.check_lock_prefix(&prefix)?;
         let _permit = self.read_permit(context)?;
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
-        let (locks, _) = read_page(&handle, context.clone(), prefix, after).await?;
+        let (locks, _) = read_page(&handle, context.clone(), prefix, after, with_waiters).await?;
         let next = locks.get(PAGE_LOCKS - 1).map(|last| last.name.clone()).unwrap_or_default();
         Ok(ListLocksResponse { locks, next })
     }

@@ -8,7 +8,7 @@ use crate::service::read::consistency;
 use crate::service::{RequestContext, ResponseStream, Service};
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::locks::HolderChanges;
+use synod_log::locks::{HolderChanges, Locks};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_proto::v1::{LockChange, WatchLocksRequest, WatchLocksResponse};
@@ -63,8 +63,9 @@ impl Watcher {
 
     async fn list(&mut self, after: String) -> Result<WatchLocksResponse> {
         let restart = after.is_empty();
+        let describe = |locks: &Locks, name: &str| to_proto(name.to_owned(), locks.status(name));
         let (locks, revision) =
-            read_page(&self.handle, self.context.clone(), self.prefix.clone(), after).await?;
+            read_page(&self.handle, self.context.clone(), self.prefix.clone(), after, describe).await?;
         if restart {
             self.position = revision;
         }

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use synod_log::locks::{HolderChanges, LockStatus, Locks};
 use tokio::sync::watch;
 
-/// A lock's state when its token last changed; `None` if none was published yet.
+/// A lock's state when its token or its value last changed; `None` if none was published yet.
 pub type LockChanges = watch::Receiver<Option<LockStatus>>;
 
 /// The locks that clients of this member watch.
@@ -19,8 +19,8 @@ pub(super) struct LockWatches {
 #[derive(Debug, Default)]
 struct Watches {
     by_name: HashMap<String, watch::Sender<Option<LockStatus>>>,
-    /// The last token and the number of held locks. Any new holder changes the first, and a freed lock the second.
-    published: (u64, usize),
+    /// The last token, the number of held locks, and that of changed values. Every change of a holder changes one of them.
+    published: (u64, usize, u64),
 }
 
 impl LockWatches {
@@ -33,14 +33,15 @@ impl LockWatches {
     }
 
     pub(super) fn publish(&self, locks: &Locks) {
-        let (mut watches, now) = (self.named.lock(), (locks.last_token(), locks.held()));
+        let (mut watches, now) =
+            (self.named.lock(), (locks.last_token(), locks.held(), locks.value_changes()));
         if std::mem::replace(&mut watches.published, now) == now {
             return;
         }
         self.holders.send_if_modified(|holders| holders.follow(locks.changes()));
         watches.by_name.retain(|name, sender| {
-            let published = sender.borrow().as_ref().map(|status| status.token);
-            if published != Some(locks.token(name).unwrap_or(0)) {
+            let is_current = sender.borrow().as_ref().is_some_and(|status| locks.has_holder(name, status));
+            if !is_current {
                 sender.send_replace(Some(locks.status(name)));
             }
             !sender.is_closed()

@@ -6,6 +6,7 @@ use super::transition::{Intent, Transition};
 use crate::clocks::Clocks;
 use crate::coverage::{Case, Coverage};
 use crate::violation::{Violation, ensure};
+use bytes::Bytes;
 use std::time::Duration;
 use synod_log::grants::Owner;
 use synod_log::locks::{LockAction, LockRequest};
@@ -18,6 +19,7 @@ const RESTORE_INTERVAL: u64 = 128;
 #[derive(Debug)]
 struct Contender {
     holder: String,
+    value: Bytes,
     owner: Owner,
     ttl: Duration,
     /// The log time of its last renewal, and the clocks when its client sent that.
@@ -36,8 +38,8 @@ pub(crate) struct LockModel {
     /// Every token so far.
     pub(crate) tokens: Vec<u64>,
     backup: Option<SystemState>,
-    /// The token according to a watch, which learns only of arrivals and ends.
-    watched: Option<u64>,
+    /// The token and the value according to a watch, which learns only of changes.
+    watched: Option<(u64, Bytes)>,
 }
 
 impl LockModel {
@@ -96,17 +98,22 @@ impl LockModel {
     }
 
     fn check_watch(&mut self, step: &Transition<'_>) -> Result<(), Violation> {
-        const PROPERTY: &str = "a watch gets each holder's arrival and end";
+        const PROPERTY: &str = "a watch gets each holder's arrival, values and end";
         let (before, locks) = (step.before.locks().changes().revision(), step.after.locks());
         for change in locks.changes().after(before).into_iter().flatten() {
-            let token = Some(change.status.token);
-            let (from, to) = if change.has_ended { (token, None) } else { (None, token) };
-            ensure!(self.watched == from, PROPERTY, "{change:?} after {:?}", self.watched);
-            self.watched = to;
+            let holder = (change.status.token, change.status.value.clone());
+            let follows = match &self.watched {
+                None => !change.has_ended,
+                Some(known) => known.0 == holder.0 && (known.1 == holder.1) == change.has_ended,
+            };
+            ensure!(follows, PROPERTY, "{change:?} after {:?}", self.watched);
+            self.watched = (!change.has_ended).then_some(holder);
         }
-        ensure!(self.watched == self.token, PROPERTY, "it shows {:?}, not {:?}", self.watched, self.token);
+        let holder = self.token.zip(self.contenders.first().map(|holder| holder.value.clone()));
+        ensure!(self.watched == holder, PROPERTY, "it shows {:?}, not {holder:?}", self.watched);
         // A member that loads a snapshot computes the revision like this.
-        let expected = 2 * u128::from(locks.last_token()) - locks.held() as u128;
+        let expected =
+            2 * u128::from(locks.last_token()) - locks.held() as u128 + u128::from(locks.value_changes());
         ensure!(locks.changes().revision() == expected, PROPERTY, "the revision is not {expected}");
         Ok(())
     }
@@ -147,18 +154,21 @@ impl LockModel {
     ) -> Result<(), ApplyError> {
         let (renewed, current) = ((step.after.log_time(), intent.sent), self.token);
         match action {
-            LockAction::Acquire { request: LockRequest { holder, ttl, .. }, wait } => {
+            LockAction::Acquire { request: LockRequest { holder, ttl, value }, wait } => {
                 let timeout = renewed.0 + *wait;
                 if let Some(known) = self.contenders.iter_mut().find(|known| known.holder == *holder) {
                     known.renewed = renewed;
                     (known.ttl, known.timeout) = (known.ttl.max(*ttl), timeout);
                 } else {
-                    let (holder, owner) = (holder.clone(), step.owner());
-                    self.contenders.push(Contender { holder, owner, ttl: *ttl, renewed, timeout });
+                    let (holder, value, owner) = (holder.clone(), value.clone(), step.owner());
+                    self.contenders.push(Contender { holder, value, owner, ttl: *ttl, renewed, timeout });
                 }
                 self.remove(&|position, other| position > 0 && wait.is_zero() && other.holder == *holder);
             }
-            LockAction::Renew { token, ttl } if current == Some(*token) => {
+            LockAction::Renew { token, ttl, value } if current == Some(*token) => {
+                if let Some(value) = value {
+                    self.contenders[0].value = value.0.clone();
+                }
                 self.contenders[0].renewed = renewed;
                 self.contenders[0].ttl = self.contenders[0].ttl.max(ttl.unwrap_or_default());
             }
@@ -195,6 +205,9 @@ impl LockModel {
         };
         let found = (status.holder.as_str(), status.waiters as usize, Some(status.token));
         ensure!(found == expected, "the first contender holds the lock", "{found:?}, not {expected:?}");
+        let waiters = state.locks().waiter_ids(&self.name);
+        let is_in_order = waiters.iter().eq(self.contenders.iter().skip(1).map(|waiter| &waiter.holder));
+        ensure!(is_in_order, "waiters are listed in order", "{waiters:?}");
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use crate::models::schedules::Periodic;
 use crate::random::Random;
 use std::time::Duration;
 use synod_log::SessionId;
-use synod_log::locks::{LockAction, LockOperation, LockRequest, LockToken};
+use synod_log::locks::{LockAction, LockOperation, LockRequest, LockToken, LockValue};
 use synod_log::schedules::{MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation};
 use synod_log::value::{Operation, SessionOperation};
 
@@ -43,7 +43,10 @@ fn acquire(client: &mut Client<'_>) -> Option<Request> {
 
 fn renew(client: &mut Client<'_>) -> Option<Request> {
     let ttl = client.random.one_of(&[None, Some(1), Some(5)]).map(Duration::from_secs);
-    Some(on_lock(LockAction::Renew { token: recent_token(client), ttl }))
+    let value = client.random.one_of(&[None, Some("value"), Some("other"), Some("")]);
+    let value = value.map(|value| LockValue(value.into()));
+    let request = on_lock(LockAction::Renew { token: recent_token(client), ttl, value });
+    (request.operation.level() <= client.state.settings().format_level).then_some(request)
 }
 
 fn release(client: &mut Client<'_>) -> Option<Request> {
