@@ -32,12 +32,12 @@ pub(super) enum Command {
     List(Selection),
     /// Print the locks that are held, then each new holder or value, and each holder that ends, with the token 0.
     Watch(Selection),
-    /// Take a lock from its holder, and pass it to the next waiter.
+    /// Release a lock by force, and pass it to the next waiter.
     #[command(
         after_help = "The holder finds out only at its next renewal, and may work until then. Its appends under the \
-                            lock are rejected at once.\n\nExample:\n  synod lock release migration 7"
+                            lock are rejected at once.\n\nExample:\n  synod lock break migration 7"
     )]
-    Release {
+    Break {
         /// The lock's name.
         name: String,
         /// The holder's token, as `synod lock get` prints it. A later holder keeps the lock.
@@ -91,7 +91,7 @@ pub(super) struct CommandFailed(pub(super) u8);
 
 pub(super) async fn run(command: Command) -> anyhow::Result<()> {
     let status::Options { member, output } = match &command {
-        Command::Run(Run { common, .. }) | Command::Get { common, .. } | Command::Release { common, .. } => {
+        Command::Run(Run { common, .. }) | Command::Get { common, .. } | Command::Break { common, .. } => {
             common
         }
         Command::List(selection) | Command::Watch(selection) => &selection.common,
@@ -100,7 +100,7 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
     let result = match &command {
         Command::Run(options) => run_under_lock(&client, options).await,
         Command::Get { name, .. } => get(&client, name, *output).await,
-        Command::Release { name, token, .. } => release(&client, name, *token, *output).await,
+        Command::Break { name, token, .. } => release(&client, name, *token, *output).await,
         Command::List(selection) => list(&client, &selection.prefix, *output).await,
         Command::Watch(selection) => watch(&client, &selection.prefix, *output).await,
     };

@@ -57,8 +57,8 @@ async fn command_runs_only_while_it_has_the_lock() {
         if let Some(signal) = signal {
             kill_process(Pid::from_child(&child), signal).unwrap();
         } else {
-            run(member, &["lock", "release", "l", "1"], 1);
-            assert_eq!(run(member, &["lock", "release", "l", &token], 0), "lock l is released\n");
+            run(member, &["lock", "break", "l", "1"], 1);
+            assert_eq!(run(member, &["lock", "break", "l", &token], 0), "lock l is released\n");
         }
         assert_eq!((child.wait().unwrap().code(), lines.count()), (code, 0));
     }
