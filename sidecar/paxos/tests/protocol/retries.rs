@@ -1,12 +1,13 @@
 //! Commands that a leader has lost are retried by the member that took them (docs: design/protocol.md, "Leader", 7).
 
+use super::snapshots::{append_entries, lab_with_retention};
 use super::{append, payload_texts};
 use crate::common::lab::{Lab, ballot, inject};
 use synod_log::Reply;
 use synod_log::value::{Append, Operation};
 use synod_paxos::messages::{Forward, ForwardOutcome, ForwardReply};
 use synod_paxos::status::Role;
-use synod_paxos::{Input, Message, Rejection, RequestId};
+use synod_paxos::{Input, Message, Output, Rejection, RequestId};
 
 fn assert_appended(lab: &mut Lab, member: u64, request: u64) {
     let outcome = lab.response(member, request);
@@ -108,4 +109,29 @@ fn overload_fails_at_once() {
     lab.input(2, append(1, None, "too much"));
     reply_to_forward(&mut lab, ForwardOutcome::Rejected("the leader's queue is full".into()));
     assert_eq!(lab.response(2, 1), Some(Err(Rejection::Backpressure)));
+}
+
+/// The snapshot has the command and a later LeaderStart, and its member sees neither.
+#[test]
+fn no_command_is_retried_across_a_snapshot() {
+    let mut lab = lab_with_retention();
+    lab.input(2, append(900, None, "once"));
+    lab.settle_without(2);
+    lab.crash(1);
+    lab.restart(1);
+    lab.disconnect(2);
+    for _ in 0..3 {
+        if lab.status(1).role != Role::Leader {
+            lab.campaign(1);
+            lab.settle_without(2);
+        }
+    }
+    assert_eq!(lab.status(1).role, Role::Leader);
+    assert!(lab.status(1).promised > ballot(1, 1));
+    append_entries(&mut lab, 1..200, Some(2));
+    lab.connect(2);
+    lab.run_heartbeat_intervals(30);
+    assert!(lab.member(2).outputs.iter().any(|output| matches!(output, Output::Installed { .. })));
+    assert_eq!(lab.response(2, 900), Some(Err(Rejection::OutcomeUnknown)));
+    assert_eq!(payload_texts(&mut lab, 1).iter().filter(|text| *text == "once").count(), 1);
 }
