@@ -64,6 +64,17 @@ impl Coordination {
                 }
                 Ok(json!({}))
             }
+            "lock_resume" | "lock_set_value" => {
+                let Some(mut guard) = self.guards.lock().remove(&token) else {
+                    return Ok(json!({"held": false}));
+                };
+                let result = match call {
+                    "lock_resume" => guard.resume().await.map(|is_held| json!({"held": is_held})),
+                    _ => guard.set_value(arguments.value.clone()).await.map(|()| json!({})),
+                };
+                self.guards.lock().insert(token, guard);
+                Ok(result?)
+            }
             "lock_state" => {
                 Ok(json!({"lost": !self.guards.lock().get(&token).is_some_and(LockGuard::is_held)}))
             }
@@ -200,10 +211,13 @@ fn state_to_json(state: LockState) -> Value {
 }
 
 fn lock_to_json(holder: Option<LockHolder>) -> Value {
-    let Some(LockHolder { name, token, value, ttl, waiters, .. }) = holder else {
+    let Some(LockHolder { name, token, value, ttl, waiters, holder, waiter_ids, .. }) = holder else {
         return json!({"token": 0});
     };
-    json!({"name": name, "token": token, "value": text(&value), "ttl_ms": millis(ttl), "waiters": waiters})
+    json!({
+        "name": name, "token": token, "value": text(&value), "ttl_ms": millis(ttl), "waiters": waiters,
+        "holder": holder, "waiter_ids": waiter_ids,
+    })
 }
 
 fn row_to_json(row: &Row) -> Value {
