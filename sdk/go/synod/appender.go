@@ -58,6 +58,8 @@ type appender struct {
 	opening     bool
 	openTimeout time.Duration // zero until an attempt has failed
 	closing     bool
+	// sessionUsedAt: the session was last used no earlier.
+	sessionUsedAt time.Time
 	// retryAt: nothing of the session is sent before.
 	retryAt time.Time
 	delays  backoff
@@ -130,6 +132,9 @@ func (a *appender) push(ctx context.Context, job job) (task func()) {
 			defer cancel()
 			caller.finish(a.byKey(ctx, job))
 		}
+	}
+	if !a.ordered.hasWork() {
+		a.replaceIdleSession(time.Now())
 	}
 	a.ordered.waiting = append(a.ordered.waiting, job)
 	a.watch(ctx, caller)
@@ -387,6 +392,17 @@ func (a *appender) disconnect(err *Error) {
 		a.ordered.abandon(err)
 	}
 	a.hold(0)
+}
+
+// maxSessionIdle is the idle time after which a session is replaced (docs: design/appends.md, "Idle sessions").
+const maxSessionIdle = 10 * time.Minute
+
+// replaceIdleSession gives up a session that the log may have forgotten, before the first append after a pause.
+func (a *appender) replaceIdleSession(now time.Time) {
+	if !a.sessionUsedAt.IsZero() && now.Sub(a.sessionUsedAt) > maxSessionIdle {
+		a.ordered.session = 0
+	}
+	a.sessionUsedAt = now
 }
 
 func (a *appender) openSession() {

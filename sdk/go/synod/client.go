@@ -15,7 +15,8 @@
 //
 //   - nil: the entries are in the log, once, at these indexes.
 //   - [ErrNotAppended]: nothing of this append is in the log. Appending again cannot duplicate it.
-//   - [ErrOutcomeUnknown]: no response came before the deadline, or the session expired meanwhile. Read the log first.
+//   - [ErrOutcomeUnknown]: no response came before the deadline, or the session expired meanwhile. Only a retry with
+//     the same idempotency key is safe.
 //
 // A program that must not append twice although it was killed before the response came gives the append a key
 // ([WithKey]), and retries with the same key after its restart.

@@ -512,3 +512,15 @@ func TestAnErrorStatesOneOutcome(t *testing.T) {
 		t.Errorf("an append that was never sent ended with %q", err)
 	}
 }
+
+func TestOnlyAnIdleSessionIsReplaced(t *testing.T) {
+	appender, now := newAppender(nil), time.Now()
+	appender.ordered.opened(7)
+	for _, minutes := range []time.Duration{0, 9, 9, 11} {
+		now = now.Add(minutes * time.Minute)
+		appender.replaceIdleSession(now)
+		if isReplaced := appender.ordered.session == 0; isReplaced != (minutes > 10) {
+			t.Errorf("after %d idle minutes the session is %d", minutes, appender.ordered.session)
+		}
+	}
+}

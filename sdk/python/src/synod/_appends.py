@@ -43,6 +43,8 @@ from synod.v1 import log_pb2
 _OPEN_TIMEOUT = 2.0
 #: Timeout of closing a session.
 _CLOSE_TIMEOUT = 5.0
+#: A session that has been idle for so many seconds is replaced (docs: design/appends.md, "Idle sessions").
+_MAX_SESSION_IDLE = 600.0
 #: Maximum number of requests without a response. Each is an HTTP/2 frame, and the member's flood protection closes a
 #: connection with many more small frames that it has not read yet.
 _STREAM_REQUESTS = 1_024
@@ -114,6 +116,8 @@ class Appender:
         #: Doubles whenever opening a session times out. It starts at half of the least timeout, so the first retry is as
         #: short as the first attempt: after a leader is lost, that retry reports the cause.
         self._open_timeout = _OPEN_TIMEOUT / 2
+        #: The session was last used no earlier than this.
+        self._session_used_at = time.monotonic()
         #: The session sends nothing before this time.
         self._retry_at: float | None = None
         self._backoff = Backoff(FIRST_DELAY, MAX_DELAY)
@@ -136,6 +140,7 @@ class Appender:
                 self._connection.workers.run(self._run_timer)
                 self._has_timer = True
             if request.key is None:
+                self._replace_idle_session()
                 is_behind_others = bool(self._ordered.waiting)
                 self._ordered.push(Append(request.payloads, request.fields, request.size, deadline, future))
                 if is_behind_others and deadline >= self._wakes_at:
@@ -147,6 +152,15 @@ class Appender:
             self._advance()
         self._deliver()
         return future
+
+    def _replace_idle_session(self) -> None:
+        """Gives up a session that the log may have forgotten, before the first append after a pause."""
+        if self._ordered.has_work():
+            return
+        now = time.monotonic()
+        if now - self._session_used_at > _MAX_SESSION_IDLE:
+            self._ordered.session = None
+        self._session_used_at = now
 
     def _deliver(self) -> None:
         """Completes futures. No lock is held."""

@@ -174,6 +174,12 @@ impl Ordered {
         self.waiting.push_back(job);
     }
 
+    /// Makes the next request open another session. No request may be unfinished.
+    pub(super) fn forget_session(&mut self) {
+        debug_assert!(!self.has_work(), "a request would be retried in another session");
+        self.session = None;
+    }
+
     pub(super) fn opened(&mut self, session: u64) {
         self.session = Some(session);
         self.first = 1;

@@ -25,6 +25,8 @@ use tonic::{Request, Status, Streaming};
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a member may take to close a session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// A session that has been idle for so long is replaced (docs: design/appends.md, "Idle sessions").
+const MAX_SESSION_IDLE: Duration = Duration::from_mins(10);
 /// Maximum number of queued commands that are handled together.
 const MAX_COMMAND_BATCH: usize = 128;
 
@@ -48,6 +50,8 @@ struct StreamWorker {
     /// Set while a connection is being opened.
     connecting: Option<BoxFuture<'static, Result<Connection, RequestError>>>,
     opening: Option<BoxFuture<'static, Result<u64, RequestError>>>,
+    /// The session was last used no earlier than this.
+    session_used_at: Instant,
     /// Doubles whenever opening a session times out. It starts at half of the least timeout, so the first retry is as short as the
     /// first attempt: after a leader is lost, that retry reports the cause.
     open_timeout: Duration,
@@ -146,6 +150,7 @@ impl StreamWorker {
             connection: None,
             connecting: None,
             opening: None,
+            session_used_at: Instant::now(),
             open_timeout: OPEN_TIMEOUT / 2,
             waiting: HashMap::new(),
             in_flight: 0,
@@ -159,9 +164,21 @@ impl StreamWorker {
 
     fn handle_command(&mut self, command: Command) {
         match command {
-            Command::Ordered(job) => self.ordered.push(job),
+            Command::Ordered(job) => {
+                if !self.ordered.has_work() {
+                    self.replace_idle_session(Instant::now());
+                }
+                self.ordered.push(job);
+            }
             Command::Sessionless(sessionless) => self.sessionless.push_back(sessionless),
             Command::Close(done) => self.closing.push(done),
+        }
+    }
+
+    /// Gives up a session that the log may have forgotten, before the first append after a pause.
+    fn replace_idle_session(&mut self, now: Instant) {
+        if now - std::mem::replace(&mut self.session_used_at, now) > MAX_SESSION_IDLE {
+            self.ordered.forget_session();
         }
     }
 
@@ -337,6 +354,19 @@ mod tests {
     use tonic::codec::Codec;
     use tonic::transport::Endpoint;
     use tonic_prost::ProstCodec;
+
+    #[tokio::test]
+    async fn only_an_idle_session_is_replaced() {
+        let channel = Endpoint::from_static("http://[::1]:1").connect_lazy();
+        let mut pump = StreamWorker::new(Transport { channel, binding: Default::default() });
+        pump.ordered.opened(7);
+        let mut now = Instant::now();
+        for (minutes, session) in [(9, Some(7)), (9, Some(7)), (11, None)] {
+            now += Duration::from_mins(minutes);
+            pump.replace_idle_session(now);
+            assert_eq!(pump.ordered.session(), session);
+        }
+    }
 
     /// A member that is killed closes its side of the stream, and this side may try to send before it has
     /// noticed. (Found by `make torture`: the task looped forever and blocked everything else on its thread.)

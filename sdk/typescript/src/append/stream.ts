@@ -45,6 +45,9 @@ export interface KeyedAttempt {
   complete: (attempt: Attempt) => void;
 }
 
+/** A session that has been idle for so long is replaced (docs: design/appends.md, "Idle sessions"). */
+const MAX_SESSION_IDLE = 600_000;
+
 /** Sends appends, and routes the responses. */
 export class AppendStream {
   readonly #channel: Channel;
@@ -74,14 +77,24 @@ export class AppendStream {
   #alarmAt = Infinity;
   #idleTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
+  /** The session was last used no earlier than this. */
+  #sessionUsedAt = now();
 
   constructor(channel: Channel) {
     this.#channel = channel;
   }
 
   pushJob(job: Job): void {
+    this.#replaceIdleSession();
     this.#session.push(job);
     this.#schedule();
+  }
+
+  /** Gives up a session that the log may have forgotten, before the first append after a pause. */
+  #replaceIdleSession(): void {
+    if (this.#session.hasWork) return;
+    if (now() - this.#sessionUsedAt > MAX_SESSION_IDLE) this.#session.id = undefined;
+    this.#sessionUsedAt = now();
   }
 
   pushKeyed(attempt: KeyedAttempt): void {
