@@ -112,6 +112,18 @@ def test_a_delayed_task_waits_in_the_log_and_outlives_finished_ones(synod_cluste
     assert "later" in job.entry.text
 
 
+def test_a_task_that_was_revoked_before_its_worker_started_does_not_run(synod_log, broker):
+    delayed = note.apply_async(["delayed"], countdown=86_400, connection=broker)
+    waiting = note.apply_async(["waiting"], connection=broker)
+    note.apply_async(["kept"], connection=broker)
+    app.control.revoke([delayed.id, waiting.id], connection=broker)
+    queue = synod_log.queue("celery/celery/0")
+    assert queue.get().scheduled == 0
+    with worker("--pool", "solo", "--without-mingle"):
+        wait_until(lambda: queue.get().acknowledged == 3)
+    assert (Path("runs").read_text().split(), queue.get().backlog) == (["kept"], 0)
+
+
 @pytest.mark.parametrize("is_temporary", [False, True])
 def test_another_connection_routes_by_a_binding_and_a_message_is_requeued(broker, is_temporary):
     queue = Queue("images", Exchange("media", "topic"), "image.*", auto_delete=is_temporary)

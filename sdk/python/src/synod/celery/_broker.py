@@ -6,6 +6,7 @@
 | a queue, for each step of priority | the queue `celery/NAME/STEP` of the tag `celery:queue/NAME/STEP` |
 | an exchange                        | the tag `celery:exchange/NAME`, to which temporary queues listen |
 | its bindings of durable queues     | the stream `celery.bindings:NAME`                                |
+| a task's id                        | the tag `celery:task/HASH`, by which a revocation finds the task |
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from datetime import datetime, timezone
 from typing import Any
 from urllib.parse import quote
 from uuid import uuid4
+from zlib import crc32
 
 from kombu.utils import json
 
@@ -36,6 +38,8 @@ _QUEUE_OPTIONS = {"timeout_ms": 30 * 86_400_000, "max_attempts": 1_000, "max_bac
 _RETRY_KEY = "synod_retry_key"
 #: The log's limit. A member closes the connection during a much larger request, which would look like an outage.
 _MAX_MESSAGE_BYTES = 1 << 20
+#: Tasks share so many tags for their ids. A tag for each would make a stream of every task.
+_TASK_TAGS = 256
 #: Seconds between a worker's attempts to declare something on a full disk.
 _DECLARATION_INTERVAL = 5
 
@@ -86,6 +90,13 @@ class Broker:
 
     def queue_tag(self, queue: str, priority: int) -> str:
         return f"{self.namespace}:queue/{queue}/{self._step(priority)}"
+
+    def tag_of_step(self, name: str) -> str:
+        """The tag of the log's queue with this name."""
+        return f"{self.namespace}:queue/{name.removeprefix(f'{self.namespace}/')}"
+
+    def task_tag(self, task_id: str) -> str:
+        return f"{self.namespace}:task/{crc32(task_id.encode()) % _TASK_TAGS}"
 
     def exchange_tag(self, exchange: str) -> str:
         return f"{self.namespace}:exchange/{exchange}"

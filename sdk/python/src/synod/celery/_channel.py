@@ -16,6 +16,7 @@ from celery.utils.nodenames import WORKER_DIRECT_EXCHANGE, worker_direct
 from kombu.transport import virtual
 
 from synod._errors import Reason, SynodError, is_final
+from synod.celery import _revocations
 from synod.celery._broker import Binding, Broker, RawMessage, decode_message
 from synod.celery._consumer import Consumer
 from synod.celery._leases import Action
@@ -123,9 +124,14 @@ class Channel(virtual.Channel):
         tags = [self._broker.queue_tag(queue, priority) for queue in queues]
         if exchange:
             tags.append(self._broker.exchange_tag(exchange))
+        if is_task and queues:
+            tags.append(self._broker.task_tag(str(message["headers"].get("id"))))
         # Any other message may be a reply to a temporary queue of another process, which must not become durable.
         required = queues - self._temporary if is_task else queues & self._broker.declared
         self._broker.publish(message, tags, required, priority)
+        is_command = exchange.endswith(".pidbox") and not exchange.startswith("reply.") if exchange else False
+        if is_command and (ids := _revocations.revoked_ids(message)):
+            _revocations.revoke(self._broker, ids)
 
     def _durable_queues(self, exchange: str, routing_key: str, is_task: bool) -> set[str]:
         if exchange == WORKER_DIRECT_EXCHANGE.name:
