@@ -85,16 +85,45 @@ fn declares_queue(spec: &PaxosClusterSpec, name: &str) -> bool {
     spec.queues.iter().any(|queue| queue.name == name)
 }
 
+/// The options that a queue sets and that need a format level, each with that level.
+///
+/// The pattern names every field, so a new one does not compile until it has a level here, or is known to need none.
+fn required_levels(queue: &Queue) -> impl Iterator<Item = (&'static str, u32)> + use<> {
+    let Queue {
+        dead_letter_ttl,
+        name: _,
+        start: _,
+        types: _,
+        tags: _,
+        categories: _,
+        all_entries: _,
+        order_by: _,
+        max_per_group: _,
+        dead_letter_type: _,
+        on_dead_letter: _,
+        run_redacted: _,
+        lease: _,
+        timeout: _,
+        max_attempts: _,
+        backoff: _,
+        max_backoff: _,
+        max_leased: _,
+        rate: _,
+        max_in_flight: _,
+        max_dead_letters: _,
+    } = queue;
+    let options = [("deadLetterTtl", dead_letter_ttl.is_some(), Settings::DEAD_LETTER_TTL_LEVEL)];
+    options.into_iter().filter(|(_, is_set, _)| *is_set).map(|(option, _, level)| (option, level))
+}
+
 /// Rejects a queue with an option that a log at this format level cannot have.
 ///
 /// The member's result is not enough: a member of an older version skips an option that it does not know, and reports the queue as current.
 fn reject_newer_options(queue: &Queue, format_level: u32) -> Option<Declaration> {
-    let needed = Settings::DEAD_LETTER_TTL_LEVEL;
-    if queue.dead_letter_ttl.is_none() || format_level >= needed {
-        return None;
-    }
+    let too_new = required_levels(queue).filter(|(_, level)| *level > format_level);
+    let (option, needed) = too_new.max_by_key(|(_, level)| *level)?;
     let message = format!(
-        "deadLetterTtl needs format level {needed}, and the log is at {format_level}: when every member runs 0.5.0 or newer, \
+        "{option} needs format level {needed}, and the log is at {format_level}: when every member is upgraded, \
          raise the level with `synod admin settings --format-level {needed}`"
     );
     Some(Declaration { name: queue.name.clone(), state: DeclarationState::Rejected, message: Some(message) })
