@@ -103,12 +103,13 @@ groups:
           description: At 100%, new clients fail with QUOTA_EXCEEDED/SESSION.
       - alert: SynodQueueFailing
         expr: >-
-          max by (namespace, paxoscluster, queue) (
+          max by (namespace, paxoscluster, queue, type) (max_over_time(synod_queue_undeclared_jobs[2m])) > 0
+          or on (namespace, paxoscluster, queue) max by (namespace, paxoscluster, queue) (
             max_over_time(synod_queue_dead_letters[2m]) + max_over_time(synod_queue_stalled[2m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: The queue {{ $labels.queue }} of {{ $labels.namespace }}/{{ $labels.paxoscluster }} has dead letters or is stalled.
+          summary: The queue {{ $labels.queue }} of {{ $labels.namespace }}/{{ $labels.paxoscluster }} {{ if $labels.type }}has no worker for jobs of the type {{ $labels.type }}{{ else }}has dead letters or is stalled{{ end }}.
           description: The log is not trimmed past these jobs until they are finished, retried or cancelled.
       # Each member counts the replicas of the whole log. Only a member that has a leader is believed, since another may be behind.
       - alert: SynodReplicaFailing

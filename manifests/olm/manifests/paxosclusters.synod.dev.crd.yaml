@@ -673,7 +673,7 @@ spec:
                       pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
                     maxAttempts:
-                      description: 'A job becomes a dead letter when this many attempts have failed; 5 by default. Edit: reversible.'
+                      description: 'A job becomes a dead letter when this many attempts have failed; 30 by default. Edit: reversible.'
                       format: int32
                       maximum: 1000000.0
                       minimum: 1.0

@@ -73,7 +73,7 @@ pub struct Queue {
     #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
     pub timeout: Option<String>,
 
-    /// A job becomes a dead letter when this many attempts have failed; 5 by default.
+    /// A job becomes a dead letter when this many attempts have failed; 30 by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_attempts: Option<i32>,

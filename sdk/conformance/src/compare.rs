@@ -7,6 +7,7 @@
 //! | `"$x"`, `"$x+1"` | anything the first time, which gives `x` its value; then only that |
 //! | `{"$at_least": V}` | a number that is not lower |
 //! | `{"$has": [V, ...]}` | a list that has an item for each V |
+//! | `{"$contains": "text"}` | a text that has this part |
 //! | `{"$other": V}` | anything but V |
 //! | `null` | nothing, or a field that is missing |
 //! | a number | also a text with its digits, as metadata has it |
@@ -142,6 +143,10 @@ fn match_special_form(
             let least = substitute_names(value, names)?;
             let holds = number(got).zip(number(&least)).is_some_and(|(got, least)| got >= least);
             Ok((!holds).then(|| format!("{at}{}, not at least {least}", abbreviate(got))))
+        }
+        "$contains" => {
+            let holds = got.as_str().zip(value.as_str()).is_some_and(|(got, part)| got.contains(part));
+            Ok((!holds).then(|| format!("{at}{}, without {value}", abbreviate(got))))
         }
         "$other" => {
             let same = first_difference(value, got, &mut names.clone(), "")?.is_none();

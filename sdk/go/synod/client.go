@@ -89,6 +89,8 @@ type Client struct {
 	// turns and streamCache serve Decide.
 	turns       turns
 	streamCache streamCache
+	// declarations serve the claims of queues.
+	declarations declarations
 	// seen is the highest index that was acknowledged or read.
 	seen atomic.Uint64
 }

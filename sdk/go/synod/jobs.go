@@ -33,8 +33,8 @@ type JobInfo struct {
 	Attempts uint32
 	// Error is that of the last failed attempt, and Worker the host of the last attempt.
 	Error, Worker string
-	// StartTime is about when the running attempt began, and NextTime about when the delay, lease or backoff ends. They are
-	// zero in other states.
+	// StartTime is about when the running attempt began or the dead letter died, and NextTime about when the delay, lease
+	// or backoff ends or the dead letter expires. Otherwise they are zero.
 	StartTime, NextTime time.Time
 }
 

@@ -44,7 +44,7 @@ type QueueConfig struct {
 	Query Query
 	// Lease is how long a worker has for a job unless it extends the lease: 1 s to 24 h; by default 30 s.
 	Lease time.Duration
-	// MaxAttempts is the number of failed or expired attempts after which a job is a dead letter; by default 5.
+	// MaxAttempts is the number of failed or expired attempts after which a job is a dead letter; by default 30.
 	MaxAttempts uint32
 	// The delay after a failed attempt doubles from Backoff to MaxBackoff; by default from 1 s to 10 minutes.
 	Backoff, MaxBackoff time.Duration
@@ -72,6 +72,8 @@ type QueueConfig struct {
 	OnDeadLetter OnDeadLetter
 	// RunRedacted runs a job, without its payload, after an erasure has redacted its entry. By default it is cancelled.
 	RunRedacted *bool
+	// Reset names options to which [Queue.Update] gives their defaults, by their names in the API, such as "order_by".
+	Reset []string
 }
 
 // OnDeadLetter says what an ordered group does when one of its jobs becomes a dead letter.
@@ -131,23 +133,28 @@ func optionalDuration(span time.Duration) *durationpb.Duration {
 // Create creates the queue, or adds Query to its own and sets the given options. It reports whether this request created
 // it. It fails with [ErrConflict] if the queue has another OrderBy. Without [AfterIndex], it also does if a new queue
 // would repeat the finished jobs of another, or if the log has entries of an added type.
+//
+// From then on, this client claims only the jobs that match a query with which it has created the queue.
 func (q *Queue) Create(ctx context.Context, config QueueConfig, options ...CreateOption) (created bool, err error) {
 	wire, misuse := config.encode(true)
 	request := &synodpb.CreateQueueRequest{Name: q.name, Config: wire}
 	misuse = cmp.Or(misuse, applyOptions(request, options))
 	response, err := queueRequest(ctx, q, misuse, q.client.queues.CreateQueue, request)
+	if err == nil {
+		q.client.declarations.add(q.name, wire.GetQuery())
+	}
 	return response.GetCreated(), err
 }
 
-// Update changes the fields that are not zero. A new Query applies to the entries that are appended later.
+// Update changes the fields that are not zero, and those in Reset. A new Query applies to the entries that are appended later.
 //
 // With [AfterIndex] it seeks: the jobs become the matches after that index, including finished ones. The queue must be paused,
 // and have no leased job.
 func (q *Queue) Update(ctx context.Context, config QueueConfig, options ...CreateOption) error {
 	wire, misuse := config.encode(!config.Query.isZero())
 	var position synodpb.CreateQueueRequest
-	misuse = cmp.Or(misuse, applyOptions(&position, options))
-	request := &synodpb.UpdateQueueRequest{Name: q.name, Config: wire, After: position.After}
+	misuse = cmp.Or(misuse, applyOptions(&position, options), validText("Reset", strings.Join(config.Reset, ",")))
+	request := &synodpb.UpdateQueueRequest{Name: q.name, Config: wire, After: position.After, UpdateMask: config.Reset}
 	_, err := queueRequest(ctx, q, misuse, q.client.queues.UpdateQueue, request)
 	return err
 }
@@ -344,5 +351,8 @@ func (c *Client) Queues(ctx context.Context, consistency Consistency) ([]QueueIn
 // Delete deletes the queue with its dead letters, if it exists. The entries stay in the log.
 func (q *Queue) Delete(ctx context.Context) error {
 	_, err := queueRequest(ctx, q, nil, q.client.queues.DeleteQueue, &synodpb.DeleteQueueRequest{Name: q.name})
+	if err == nil {
+		q.client.declarations.remove(q.name)
+	}
 	return err
 }

@@ -79,6 +79,7 @@ func (c *claim) close() {
 func (c *claim) request(limit int, wait time.Duration) *synodpb.ClaimRequest {
 	s := c.set
 	request := &synodpb.ClaimRequest{Queues: s.names, Max: uint32(limit), Wait: durationpb.New(wait), Worker: workerName(), Id: c.id}
+	request.Queries = s.client.declarations.of(s.names)
 	if s.weights == nil {
 		return request
 	}

@@ -7,10 +7,13 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"path"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"synod.dev/sdk/go/synodpb"
@@ -23,6 +26,8 @@ const (
 	workerTimeout = 5 * time.Second
 	// outagePause precedes the release of a job after an outage, so that it does not run in a tight loop.
 	outagePause = time.Second
+	// stopTime is the least time that a handler has to return after its timeout. It has the length of a lease if that is more.
+	stopTime = 5 * time.Second
 )
 
 // workerName is what a list of jobs shows as their worker: the host's name, which in a pod is the pod's.
@@ -71,6 +76,10 @@ type worker struct {
 	running chan struct{}
 	// claimTimeout is zero until a claim has failed. Only the goroutine that claims uses it.
 	claimTimeout time.Duration
+	// stop makes the worker start no more jobs.
+	stop context.CancelFunc
+	// hang is the error for a handler that has not returned after its timeout.
+	hang atomic.Pointer[Error]
 }
 
 // Work calls the handler for each job, each on its own goroutine, and extends the leases meanwhile.
@@ -82,6 +91,9 @@ type worker struct {
 // When ctx ends, Work starts no more jobs, waits for the running handlers without cancelling them, and returns nil. It
 // waits for a cluster that is unavailable, and returns other errors, such as [ErrNotFound]. Failed attempts are
 // logged with log/slog.
+//
+// If a handler does not return after its job's timeout, Work finishes the other jobs and returns [ErrLeaseLost]. End the
+// process then, because nothing else stops that goroutine.
 func (q *Queue) Work(ctx context.Context, handler Handler, options ...WorkOption) error {
 	return q.client.QueueSet(q.name).Work(ctx, handler, options...)
 }
@@ -99,10 +111,19 @@ func (s *QueueSet) Work(ctx context.Context, handler Handler, options ...WorkOpt
 		return invalid("WithConcurrency must be at least 1, not %d", w.concurrency)
 	}
 	w.running = make(chan struct{}, w.concurrency)
+	ctx, w.stop = context.WithCancel(ctx)
+	err := w.runUntilStopped(ctx)
+	if hang := w.hang.Load(); hang != nil {
+		return hang
+	}
+	return err
+}
+
+// runUntilStopped claims and starts jobs, and at the end waits for those that do not hang.
+func (w *worker) runUntilStopped(ctx context.Context) error {
 	var handlers sync.WaitGroup
 	defer handlers.Wait()
-	ctx, stop := context.WithCancel(ctx)
-	defer stop()
+	defer w.stop()
 	for {
 		jobs, err := w.claim(ctx)
 		if len(jobs) == 0 {
@@ -208,8 +229,19 @@ func (w *worker) run(ctx context.Context, job Job, log *slog.Logger) *synodpb.Se
 			log.Warn("synod: the job has lost its lease")
 		}
 	})
-	failure := w.handle(leased, job, log)
-	failure = cmp.Or(failure, job.acks.wait())
+	result := make(chan error, 1)
+	go w.handle(leased, job, log, result)
+	var failure error
+	select {
+	case failure = <-result:
+	case <-time.After(time.Until(job.leasedAt.Add(job.Timeout + max(job.Lease, stopTime)))):
+		// Each further attempt at the job would take another slot.
+		log.Error("synod: the handler has not stopped after its timeout, so the worker ends when its other jobs are finished")
+		const text = "the handler of job %d in the queue %s has not stopped after its timeout: restart the process"
+		w.hang.Store(local(ErrLeaseLost, text, job.Entry.Index, job.Queue).about(ResourceJob))
+		w.stop()
+		cancel(ErrLeaseLost)
+	}
 	cancel(nil)
 	extender.Wait()
 	// A handler that was told to stop may return nil without having done the job.
@@ -223,7 +255,7 @@ func (w *worker) run(ctx context.Context, job Job, log *slog.Logger) *synodpb.Se
 		return releaseAfter(snooze.delay)
 	}
 	log.Warn("synod: the job failed", "error", failure)
-	text := errorText(failure.Error())
+	text := errorText(describeFailure(failure))
 	if _, ok := errors.AsType[permanentError](failure); ok {
 		return &synodpb.SettleRequest{Action: &synodpb.SettleRequest_DeadLetter_{DeadLetter: &synodpb.SettleRequest_DeadLetter{Error: text}}}
 	}
@@ -244,14 +276,38 @@ func isOutage(failure error) bool {
 	return err.Outcome != "" && !err.final()
 }
 
-func (w *worker) handle(ctx context.Context, job Job, log *slog.Logger) (err error) {
+// describeFailure puts the type of an error before its message, unless that is a plain error or a wrapper.
+func describeFailure(failure error) string {
+	kind := fmt.Sprintf("%T", failure)
+	if strings.HasPrefix(kind, "*errors.") || strings.HasPrefix(kind, "*fmt.") || kind == "synod.permanentError" {
+		return failure.Error()
+	}
+	return kind + ": " + failure.Error()
+}
+
+// placeOfPanic returns the innermost frame outside the runtime. A deferred function calls it during the panic.
+func placeOfPanic() string {
+	callers := make([]uintptr, 16)
+	frames := runtime.CallersFrames(callers[:runtime.Callers(3, callers)])
+	for {
+		frame, more := frames.Next()
+		if !more || !strings.HasPrefix(frame.Function, "runtime.") && !strings.HasPrefix(frame.Function, "internal/") {
+			return fmt.Sprintf("%s:%d in %s", path.Base(frame.File), frame.Line, path.Base(frame.Function))
+		}
+	}
+}
+
+// handle calls the handler, waits for the appends that acknowledge its job, and sends the first error to result.
+func (w *worker) handle(ctx context.Context, job Job, log *slog.Logger, result chan<- error) {
+	err := errors.New("the handler has ended its goroutine")
 	defer func() {
 		if cause := recover(); cause != nil {
 			log.Error("synod: the handler panicked", "panic", cause, "stack", string(debug.Stack()))
-			err = fmt.Errorf("panic: %v", cause)
+			err = fmt.Errorf("panic: %v\n%s", cause, placeOfPanic())
 		}
+		result <- cmp.Or(err, job.acks.wait())
 	}()
-	return w.handler(ctx, job)
+	err = w.handler(ctx, job)
 }
 
 // keepLease extends the lease until ctx ends, the attempt times out, or the lease is lost or about to expire. It returns how

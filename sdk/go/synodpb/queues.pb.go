@@ -209,6 +209,7 @@ func (JobOutcome) EnumDescriptor() ([]byte, []int) {
 }
 
 // The configuration of a queue. In a request, an unset or zero field keeps its value, or has its default in a new queue.
+// An update resets a field by naming it in `update_mask`.
 type QueueConfig struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The entries that are jobs. It has at most 16 KiB. CreateQueue needs either a query with items or
@@ -216,7 +217,8 @@ type QueueConfig struct {
 	Query *Query `protobuf:"bytes,1,opt,name=query,proto3" json:"query,omitempty"`
 	// How long a worker has for a job unless it extends the lease: 1 s to 24 h; default 30 s.
 	Lease *durationpb.Duration `protobuf:"bytes,2,opt,name=lease,proto3" json:"lease,omitempty"`
-	// A job becomes a dead letter when this many attempts have failed or timed out: 1 to 1,000,000; default 5.
+	// A job becomes a dead letter when this many attempts have failed or timed out: 1 to 1,000,000; default 30, which takes
+	// about three hours with the default backoff.
 	MaxAttempts uint32 `protobuf:"varint,3,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
 	// The delay after the first failed attempt, doubled after each further one: 1 ms to 24 h; default 1 s. Jitter
 	// shortens each delay by up to a quarter.
@@ -539,7 +541,10 @@ type UpdateQueueRequest struct {
 	// job.
 	After *uint64 `protobuf:"varint,4,opt,name=after,proto3,oneof" json:"after,omitempty"`
 	// Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left.
-	SkipExpired   bool `protobuf:"varint,5,opt,name=skip_expired,json=skipExpired,proto3" json:"skip_expired,omitempty"`
+	SkipExpired bool `protobuf:"varint,5,opt,name=skip_expired,json=skipExpired,proto3" json:"skip_expired,omitempty"`
+	// Names of fields of `config`, such as "order_by". These are changed even if they are unset or zero, which gives them
+	// their defaults. The mask only adds to the update: a field that is set is changed without being named.
+	UpdateMask    []string `protobuf:"bytes,6,rep,name=update_mask,json=updateMask,proto3" json:"update_mask,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -609,6 +614,13 @@ func (x *UpdateQueueRequest) GetSkipExpired() bool {
 	return false
 }
 
+func (x *UpdateQueueRequest) GetUpdateMask() []string {
+	if x != nil {
+		return x.UpdateMask
+	}
+	return nil
+}
+
 // The queue is changed.
 type UpdateQueueResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -665,7 +677,11 @@ type ClaimRequest struct {
 	Id string `protobuf:"bytes,8,opt,name=id,proto3" json:"id,omitempty"`
 	// Gives up the claim with this `id`, after a request that got no response. Its jobs are released without using an
 	// attempt, and a delayed copy of the request leases none.
-	Cancel        bool `protobuf:"varint,9,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	Cancel bool `protobuf:"varint,9,opt,name=cancel,proto3" json:"cancel,omitempty"`
+	// Empty, or for each of `queues` the query with which this worker has created it. The claim gets only the jobs that match,
+	// and the others wait for a worker that knows them. It gets all jobs if the query has no items, if UpdateQueue has
+	// replaced it, or if the log is below format level 13.
+	Queries       []*Query `protobuf:"bytes,10,rep,name=queries,proto3" json:"queries,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -747,6 +763,13 @@ func (x *ClaimRequest) GetCancel() bool {
 		return x.Cancel
 	}
 	return false
+}
+
+func (x *ClaimRequest) GetQueries() []*Query {
+	if x != nil {
+		return x.Queries
+	}
+	return nil
 }
 
 // Leased jobs.
@@ -1333,7 +1356,8 @@ type Queue struct {
 	OldestIndex uint64 `protobuf:"varint,9,opt,name=oldest_index,json=oldestIndex,proto3" json:"oldest_index,omitempty"`
 	// The time of that job's entry, or its due time if that is later.
 	OldestTime *timestamppb.Timestamp `protobuf:"bytes,10,opt,name=oldest_time,json=oldestTime,proto3" json:"oldest_time,omitempty"`
-	// Why the queue takes no new jobs, and what to do; empty if it does, or if its workers are merely busy.
+	// Why the queue takes no new jobs or some jobs have no worker, and what to do; empty if all is well, or if its workers are
+	// merely busy.
 	Stalled string `protobuf:"bytes,11,opt,name=stalled,proto3" json:"stalled,omitempty"`
 	// Whether it is paused.
 	Paused bool `protobuf:"varint,12,opt,name=paused,proto3" json:"paused,omitempty"`
@@ -1354,8 +1378,13 @@ type Queue struct {
 	RecordLimit uint32 `protobuf:"varint,19,opt,name=record_limit,json=recordLimit,proto3" json:"record_limit,omitempty"`
 	// Number of dead letters that `dead_letter_ttl` has removed since the queue was created.
 	ExpiredDeadLetters uint64 `protobuf:"varint,20,opt,name=expired_dead_letters,json=expiredDeadLetters,proto3" json:"expired_dead_letters,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Number of jobs that could run, but that claims have passed over because they do not match their `queries`. It is 0 while
+	// a worker runs such a job.
+	UndeclaredJobs uint32 `protobuf:"varint,21,opt,name=undeclared_jobs,json=undeclaredJobs,proto3" json:"undeclared_jobs,omitempty"`
+	// The type of the first of those jobs; empty if it has none.
+	UndeclaredType string `protobuf:"bytes,22,opt,name=undeclared_type,json=undeclaredType,proto3" json:"undeclared_type,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Queue) Reset() {
@@ -1521,6 +1550,20 @@ func (x *Queue) GetExpiredDeadLetters() uint64 {
 	return 0
 }
 
+func (x *Queue) GetUndeclaredJobs() uint32 {
+	if x != nil {
+		return x.UndeclaredJobs
+	}
+	return 0
+}
+
+func (x *Queue) GetUndeclaredType() string {
+	if x != nil {
+		return x.UndeclaredType
+	}
+	return ""
+}
+
 // Deletes a queue.
 type DeleteQueueRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1627,9 +1670,10 @@ type JobInfo struct {
 	Error string `protobuf:"bytes,4,opt,name=error,proto3" json:"error,omitempty"`
 	// The worker of its last attempt, if that gave a name.
 	Worker string `protobuf:"bytes,5,opt,name=worker,proto3" json:"worker,omitempty"`
-	// About when the running attempt began; set only if it is leased.
+	// About when the running attempt began, or when the dead letter died if that was at format level 13 or later. Unset in
+	// the other states.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
-	// About when its state ends: the due time, or the end of the lease or backoff. Unset in the other states.
+	// About when its state ends: the due time, the end of the lease or backoff, or the expiry of a dead letter. Otherwise unset.
 	NextTime      *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=next_time,json=nextTime,proto3" json:"next_time,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2467,16 +2511,18 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x05after\x18\x03 \x01(\x04H\x00R\x05after\x88\x01\x01B\b\n" +
 	"\x06_after\"/\n" +
 	"\x13CreateQueueResponse\x12\x18\n" +
-	"\acreated\x18\x01 \x01(\bR\acreated\"\xc7\x01\n" +
+	"\acreated\x18\x01 \x01(\bR\acreated\"\xe8\x01\n" +
 	"\x12UpdateQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x06config\x18\x02 \x01(\v2\x15.synod.v1.QueueConfigR\x06config\x12\x1b\n" +
 	"\x06paused\x18\x03 \x01(\bH\x00R\x06paused\x88\x01\x01\x12\x19\n" +
 	"\x05after\x18\x04 \x01(\x04H\x01R\x05after\x88\x01\x01\x12!\n" +
-	"\fskip_expired\x18\x05 \x01(\bR\vskipExpiredB\t\n" +
+	"\fskip_expired\x18\x05 \x01(\bR\vskipExpired\x12\x1f\n" +
+	"\vupdate_mask\x18\x06 \x03(\tR\n" +
+	"updateMaskB\t\n" +
 	"\a_pausedB\b\n" +
 	"\x06_after\"\x15\n" +
-	"\x13UpdateQueueResponse\"\xcd\x01\n" +
+	"\x13UpdateQueueResponse\"\xf8\x01\n" +
 	"\fClaimRequest\x12\x16\n" +
 	"\x06queues\x18\x06 \x03(\tR\x06queues\x12\x10\n" +
 	"\x03max\x18\x02 \x01(\rR\x03max\x12-\n" +
@@ -2484,7 +2530,9 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x06worker\x18\x04 \x01(\tR\x06worker\x12\x18\n" +
 	"\aweights\x18\a \x03(\rR\aweights\x12\x0e\n" +
 	"\x02id\x18\b \x01(\tR\x02id\x12\x16\n" +
-	"\x06cancel\x18\t \x01(\bR\x06cancelJ\x04\b\x01\x10\x02J\x04\b\x05\x10\x06\"\xfa\x01\n" +
+	"\x06cancel\x18\t \x01(\bR\x06cancel\x12)\n" +
+	"\aqueries\x18\n" +
+	" \x03(\v2\x0f.synod.v1.QueryR\aqueriesJ\x04\b\x01\x10\x02J\x04\b\x05\x10\x06\"\xfa\x01\n" +
 	"\rClaimResponse\x12!\n" +
 	"\x04jobs\x18\x01 \x03(\v2\r.synod.v1.JobR\x04jobs\x12/\n" +
 	"\x05lease\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\x05lease\x121\n" +
@@ -2528,7 +2576,7 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x11ListQueuesRequest\x127\n" +
 	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"=\n" +
 	"\x12ListQueuesResponse\x12'\n" +
-	"\x06queues\x18\x01 \x03(\v2\x0f.synod.v1.QueueR\x06queues\"\xff\x04\n" +
+	"\x06queues\x18\x01 \x03(\v2\x0f.synod.v1.QueueR\x06queues\"\xd1\x05\n" +
 	"\x05Queue\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12-\n" +
 	"\x06config\x18\x02 \x01(\v2\x15.synod.v1.QueueConfigR\x06config\x12\x18\n" +
@@ -2550,7 +2598,9 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\routcomes_from\x18\x11 \x01(\x04R\foutcomesFrom\x12\x18\n" +
 	"\arecords\x18\x12 \x01(\rR\arecords\x12!\n" +
 	"\frecord_limit\x18\x13 \x01(\rR\vrecordLimit\x120\n" +
-	"\x14expired_dead_letters\x18\x14 \x01(\x04R\x12expiredDeadLettersJ\x04\b\x05\x10\x06\"C\n" +
+	"\x14expired_dead_letters\x18\x14 \x01(\x04R\x12expiredDeadLetters\x12'\n" +
+	"\x0fundeclared_jobs\x18\x15 \x01(\rR\x0eundeclaredJobs\x12'\n" +
+	"\x0fundeclared_type\x18\x16 \x01(\tR\x0eundeclaredTypeJ\x04\b\x05\x10\x06\"C\n" +
 	"\x12DeleteQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bif_empty\x18\x02 \x01(\bR\aifEmpty\"\x15\n" +
@@ -2694,62 +2744,63 @@ var file_synod_v1_queues_proto_depIdxs = []int32{
 	3,  // 7: synod.v1.CreateQueueRequest.config:type_name -> synod.v1.QueueConfig
 	3,  // 8: synod.v1.UpdateQueueRequest.config:type_name -> synod.v1.QueueConfig
 	35, // 9: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
-	10, // 10: synod.v1.ClaimResponse.jobs:type_name -> synod.v1.Job
-	35, // 11: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
-	35, // 12: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
-	35, // 13: synod.v1.ClaimResponse.timeout:type_name -> google.protobuf.Duration
-	36, // 14: synod.v1.Job.entry:type_name -> synod.v1.Entry
-	29, // 15: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
-	30, // 16: synod.v1.SettleRequest.fail:type_name -> synod.v1.SettleRequest.Fail
-	32, // 17: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
-	33, // 18: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.DeadLetter
-	31, // 19: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
-	37, // 20: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
-	17, // 21: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
-	37, // 22: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
-	17, // 23: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
-	3,  // 24: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
-	38, // 25: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
-	36, // 26: synod.v1.JobInfo.entry:type_name -> synod.v1.Entry
-	1,  // 27: synod.v1.JobInfo.state:type_name -> synod.v1.JobState
-	38, // 28: synod.v1.JobInfo.start_time:type_name -> google.protobuf.Timestamp
-	38, // 29: synod.v1.JobInfo.next_time:type_name -> google.protobuf.Timestamp
-	1,  // 30: synod.v1.ListJobsRequest.state:type_name -> synod.v1.JobState
-	37, // 31: synod.v1.ListJobsRequest.consistency:type_name -> synod.v1.Consistency
-	20, // 32: synod.v1.ListJobsResponse.jobs:type_name -> synod.v1.JobInfo
-	37, // 33: synod.v1.GetJobRequest.consistency:type_name -> synod.v1.Consistency
-	20, // 34: synod.v1.GetJobResponse.job:type_name -> synod.v1.JobInfo
-	2,  // 35: synod.v1.GetJobResponse.outcome:type_name -> synod.v1.JobOutcome
-	35, // 36: synod.v1.SettleRequest.Fail.delay:type_name -> google.protobuf.Duration
-	35, // 37: synod.v1.SettleRequest.Release.delay:type_name -> google.protobuf.Duration
-	35, // 38: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
-	4,  // 39: synod.v1.Queues.CreateQueue:input_type -> synod.v1.CreateQueueRequest
-	6,  // 40: synod.v1.Queues.UpdateQueue:input_type -> synod.v1.UpdateQueueRequest
-	8,  // 41: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
-	11, // 42: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
-	13, // 43: synod.v1.Queues.GetQueue:input_type -> synod.v1.GetQueueRequest
-	15, // 44: synod.v1.Queues.ListQueues:input_type -> synod.v1.ListQueuesRequest
-	18, // 45: synod.v1.Queues.DeleteQueue:input_type -> synod.v1.DeleteQueueRequest
-	21, // 46: synod.v1.Queues.ListJobs:input_type -> synod.v1.ListJobsRequest
-	23, // 47: synod.v1.Queues.GetJob:input_type -> synod.v1.GetJobRequest
-	25, // 48: synod.v1.Queues.CancelJobs:input_type -> synod.v1.CancelJobsRequest
-	27, // 49: synod.v1.Queues.RetryJobs:input_type -> synod.v1.RetryJobsRequest
-	5,  // 50: synod.v1.Queues.CreateQueue:output_type -> synod.v1.CreateQueueResponse
-	7,  // 51: synod.v1.Queues.UpdateQueue:output_type -> synod.v1.UpdateQueueResponse
-	9,  // 52: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
-	12, // 53: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
-	14, // 54: synod.v1.Queues.GetQueue:output_type -> synod.v1.GetQueueResponse
-	16, // 55: synod.v1.Queues.ListQueues:output_type -> synod.v1.ListQueuesResponse
-	19, // 56: synod.v1.Queues.DeleteQueue:output_type -> synod.v1.DeleteQueueResponse
-	22, // 57: synod.v1.Queues.ListJobs:output_type -> synod.v1.ListJobsResponse
-	24, // 58: synod.v1.Queues.GetJob:output_type -> synod.v1.GetJobResponse
-	26, // 59: synod.v1.Queues.CancelJobs:output_type -> synod.v1.CancelJobsResponse
-	28, // 60: synod.v1.Queues.RetryJobs:output_type -> synod.v1.RetryJobsResponse
-	50, // [50:61] is the sub-list for method output_type
-	39, // [39:50] is the sub-list for method input_type
-	39, // [39:39] is the sub-list for extension type_name
-	39, // [39:39] is the sub-list for extension extendee
-	0,  // [0:39] is the sub-list for field type_name
+	34, // 10: synod.v1.ClaimRequest.queries:type_name -> synod.v1.Query
+	10, // 11: synod.v1.ClaimResponse.jobs:type_name -> synod.v1.Job
+	35, // 12: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
+	35, // 13: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
+	35, // 14: synod.v1.ClaimResponse.timeout:type_name -> google.protobuf.Duration
+	36, // 15: synod.v1.Job.entry:type_name -> synod.v1.Entry
+	29, // 16: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
+	30, // 17: synod.v1.SettleRequest.fail:type_name -> synod.v1.SettleRequest.Fail
+	32, // 18: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
+	33, // 19: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.DeadLetter
+	31, // 20: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
+	37, // 21: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
+	17, // 22: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
+	37, // 23: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
+	17, // 24: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
+	3,  // 25: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
+	38, // 26: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
+	36, // 27: synod.v1.JobInfo.entry:type_name -> synod.v1.Entry
+	1,  // 28: synod.v1.JobInfo.state:type_name -> synod.v1.JobState
+	38, // 29: synod.v1.JobInfo.start_time:type_name -> google.protobuf.Timestamp
+	38, // 30: synod.v1.JobInfo.next_time:type_name -> google.protobuf.Timestamp
+	1,  // 31: synod.v1.ListJobsRequest.state:type_name -> synod.v1.JobState
+	37, // 32: synod.v1.ListJobsRequest.consistency:type_name -> synod.v1.Consistency
+	20, // 33: synod.v1.ListJobsResponse.jobs:type_name -> synod.v1.JobInfo
+	37, // 34: synod.v1.GetJobRequest.consistency:type_name -> synod.v1.Consistency
+	20, // 35: synod.v1.GetJobResponse.job:type_name -> synod.v1.JobInfo
+	2,  // 36: synod.v1.GetJobResponse.outcome:type_name -> synod.v1.JobOutcome
+	35, // 37: synod.v1.SettleRequest.Fail.delay:type_name -> google.protobuf.Duration
+	35, // 38: synod.v1.SettleRequest.Release.delay:type_name -> google.protobuf.Duration
+	35, // 39: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
+	4,  // 40: synod.v1.Queues.CreateQueue:input_type -> synod.v1.CreateQueueRequest
+	6,  // 41: synod.v1.Queues.UpdateQueue:input_type -> synod.v1.UpdateQueueRequest
+	8,  // 42: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
+	11, // 43: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
+	13, // 44: synod.v1.Queues.GetQueue:input_type -> synod.v1.GetQueueRequest
+	15, // 45: synod.v1.Queues.ListQueues:input_type -> synod.v1.ListQueuesRequest
+	18, // 46: synod.v1.Queues.DeleteQueue:input_type -> synod.v1.DeleteQueueRequest
+	21, // 47: synod.v1.Queues.ListJobs:input_type -> synod.v1.ListJobsRequest
+	23, // 48: synod.v1.Queues.GetJob:input_type -> synod.v1.GetJobRequest
+	25, // 49: synod.v1.Queues.CancelJobs:input_type -> synod.v1.CancelJobsRequest
+	27, // 50: synod.v1.Queues.RetryJobs:input_type -> synod.v1.RetryJobsRequest
+	5,  // 51: synod.v1.Queues.CreateQueue:output_type -> synod.v1.CreateQueueResponse
+	7,  // 52: synod.v1.Queues.UpdateQueue:output_type -> synod.v1.UpdateQueueResponse
+	9,  // 53: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
+	12, // 54: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
+	14, // 55: synod.v1.Queues.GetQueue:output_type -> synod.v1.GetQueueResponse
+	16, // 56: synod.v1.Queues.ListQueues:output_type -> synod.v1.ListQueuesResponse
+	19, // 57: synod.v1.Queues.DeleteQueue:output_type -> synod.v1.DeleteQueueResponse
+	22, // 58: synod.v1.Queues.ListJobs:output_type -> synod.v1.ListJobsResponse
+	24, // 59: synod.v1.Queues.GetJob:output_type -> synod.v1.GetJobResponse
+	26, // 60: synod.v1.Queues.CancelJobs:output_type -> synod.v1.CancelJobsResponse
+	28, // 61: synod.v1.Queues.RetryJobs:output_type -> synod.v1.RetryJobsResponse
+	51, // [51:62] is the sub-list for method output_type
+	40, // [40:51] is the sub-list for method input_type
+	40, // [40:40] is the sub-list for extension type_name
+	40, // [40:40] is the sub-list for extension extendee
+	0,  // [0:40] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_queues_proto_init() }

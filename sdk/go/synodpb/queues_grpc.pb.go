@@ -42,7 +42,7 @@ const (
 // entry. The log is not trimmed past a job or a dead letter.
 //
 // To add a job, append an entry. A worker calls CreateQueue once, and then repeats:
-// 1. Claim, with an `id`, a `wait` and a deadline that is longer.
+// 1. Claim, with its query in `queries`, an `id`, a `wait` and a deadline that is longer.
 // 2. While a job runs, Settle with `extend` after each third of the lease. If the receipt is `lost`, stop the job.
 // 3. Settle with `ack` or `fail`. To append a result exactly once, put the receipt into that append instead of sending `ack`.
 //
@@ -203,7 +203,7 @@ func (c *queuesClient) RetryJobs(ctx context.Context, in *RetryJobsRequest, opts
 // entry. The log is not trimmed past a job or a dead letter.
 //
 // To add a job, append an entry. A worker calls CreateQueue once, and then repeats:
-// 1. Claim, with an `id`, a `wait` and a deadline that is longer.
+// 1. Claim, with its query in `queries`, an `id`, a `wait` and a deadline that is longer.
 // 2. While a job runs, Settle with `extend` after each third of the lease. If the receipt is `lost`, stop the job.
 // 3. Settle with `ack` or `fail`. To append a result exactly once, put the receipt into that append instead of sending `ack`.
 //

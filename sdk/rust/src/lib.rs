@@ -175,6 +175,7 @@ pub struct Client {
     gets: tables::GetBatcher,
     turns: Arc<turns::Turns>,
     stream_cache: Arc<Mutex<StreamCache>>,
+    declarations: Arc<queues::Declarations>,
     events: events::EventSender,
     binding: Arc<Binding>,
 }
@@ -232,6 +233,7 @@ impl Client {
             reads,
             gets: tables::GetBatcher::default(),
             turns: Arc::default(),
+            declarations: Arc::default(),
             stream_cache: Arc::new(Mutex::new(StreamCache::new(stream_cache::DEFAULT_BYTES))),
             events,
             binding,

@@ -107,3 +107,20 @@ test("a connection error has only its cause", async () => {
   await using nowhere = new Client({ socket: "/nowhere" });
   await assert.rejects(nowhere.tail({ timeout: 500 }), { message: "connect ENOENT /nowhere" });
 });
+
+test("a failed job keeps the name and the place of its error, and a handler that hangs ends its worker", async () => {
+  using warnings = captureWarnings();
+  const queue = log.queue("hanging");
+  await queue.create({ tags: ["hanging"] }, { maxAttempts: 1, jobTimeout: 1_000 });
+  await log.stream("hanging").append("throws");
+  await log.stream("hanging").append("hangs");
+  const send = async ({ entry }: { entry: { text: string } }): Promise<void> => {
+    if (entry.text === "throws") throw new TypeError("no address");
+    await new Promise(() => undefined);
+  };
+  await assert.rejects(queue.work(send), { reason: "LEASE_LOST", message: /has not stopped after its timeout/ });
+  const [thrown, hung] = await queue.jobs({ state: "dead" });
+  assert.match(thrown?.error ?? "", /^TypeError: no address\n(…\n)?at .*send/);
+  assert.match(hung?.error ?? "", /timeout/);
+  await eventually(() => warnings.some((text) => text.includes("the worker ends")));
+});

@@ -6,10 +6,38 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::io::{ErrorKind, PipeWriter, Write};
 use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
 use synod_client::Entry;
-use tokio::io::AsyncWriteExt;
-use tokio::process::{Child, Command};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::process::{Child, ChildStderr, Command};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+/// How much is kept of the end of a command's standard error, in bytes.
+const LAST_ERROR_BYTES: usize = 4_096;
+/// How long the rest of standard error is awaited after a command has ended.
+const DRAIN_TIME: Duration = Duration::from_millis(250);
+
+/// How a command has ended.
+pub(super) struct Exit {
+    pub(super) status: ExitStatus,
+    /// The end of its standard error.
+    pub(super) last_errors: String,
+}
+
+/// Copies a command's standard error to that of this process, and keeps its end in `last`.
+async fn copy_errors(mut pipe: ChildStderr, last: watch::Sender<Vec<u8>>) {
+    let (mut buffer, mut stderr) = (vec![0; LAST_ERROR_BYTES], tokio::io::stderr());
+    while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
+        last.send_modify(|last| {
+            last.extend_from_slice(&buffer[..count]);
+            last.drain(..last.len().saturating_sub(LAST_ERROR_BYTES));
+        });
+        // A closed standard error of this process must not fail the command.
+        drop(stderr.write_all(&buffer[..count]).await);
+        drop(stderr.flush().await);
+    }
+}
 
 /// Returns the command line `words`, with the variables that describe `entry`.
 pub(super) fn command(words: &[OsString], entry: &Entry, log_id: &str) -> anyhow::Result<Command> {
@@ -48,13 +76,19 @@ impl Watchdog {
     }
 
     /// As [`run`], in a process group of its own: Ctrl-C does not reach it, and dropping the future kills its children too.
-    pub(super) async fn run(&self, mut command: Command, input: &[u8]) -> anyhow::Result<ExitStatus> {
-        let mut child = spawn(command.process_group(0))?;
+    pub(super) async fn run(&self, mut command: Command, input: &[u8]) -> anyhow::Result<Exit> {
+        let mut child = spawn(command.process_group(0).stderr(Stdio::piped()))?;
         let mut guard = self.watch(&child)?;
+        let (sender, last_errors) = watch::channel(Vec::new());
+        let copy =
+            tokio::spawn(copy_errors(child.stderr.take().context("it has no standard error")?, sender));
         let status = feed_and_wait(&mut child, input).await?;
         // The id may be given to another process from now on.
         guard.has_ended = true;
-        Ok(status)
+        // A process that the command has left running may keep the pipe open. The copy then continues in the background.
+        drop(tokio::time::timeout(DRAIN_TIME, copy).await);
+        let last_errors = String::from_utf8_lossy(&last_errors.borrow()).into_owned();
+        Ok(Exit { status, last_errors })
     }
 
     /// Runs a command as [`Watchdog::run`] does, with its own standard input. Its group gets SIGTERM when `stop` resolves,

@@ -224,7 +224,11 @@ fn rare_history_operations() -> Vec<Operation> {
 fn dead_letter_ttl_seeds() -> [Seed; 2] {
     let on_queue = |action| Operation::Queue(Box::new(QueueOperation { name: "name".into(), action }));
     let ttl = Duration::from_secs(5);
-    let config = QueueConfig { dead_letter_ttl: Some(ttl), ..QueueConfig::new(Query { items: Vec::new() }) };
+    let config = QueueConfig {
+        dead_letter_ttl: Some(ttl),
+        max_attempts: QueueConfig::FORMER_MAX_ATTEMPTS,
+        ..QueueConfig::new(Query { items: Vec::new() })
+    };
     let jobs = [1, 2].map(|index| Match { index: Index(index), jiffy: 0, group: None, bytes: 3 });
     // The queue has the id 1, and the leases the next two numbers.
     let scan = Scan::new(1, Index(0), Index(2), jobs.into());

@@ -225,6 +225,10 @@ impl Settings {
     pub const LOST_TIMERS_LEVEL: u32 = 12;
     /// The level of 0.6.0, from which the log registers machines, and a purge removes the checkpoints from before an erasure.
     pub const MACHINES_LEVEL: u32 = 13;
+    /// The level from which a claim gets only the jobs that its worker has declared.
+    pub const DECLARATIONS_LEVEL: u32 = 13;
+    /// The level from which every dead letter has the time of its death.
+    pub const TIME_OF_DEATH_LEVEL: u32 = 13;
     /// A level that stands for that of the next version in tests of upgrades (docs: design/compatibility.md, "The test level").
     pub const TEST_FORMAT_LEVEL: u32 = Settings::FORMAT_LEVEL + 1;
     /// The highest format level that this build can decode. Only a build with debug assertions has the test level.

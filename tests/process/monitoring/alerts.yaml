@@ -288,6 +288,22 @@ tests:
             exp_annotations:
               summary: "The queue mail of ns/shop has dead letters or is stalled."
               description: "The log is not trimmed past these jobs until they are finished, retried or cancelled."
+  - name: "SynodQueueFailing: a release is rolled back"
+    interval: 1m
+    input_series:
+      - {series: 'synod_queue_undeclared_jobs{namespace="ns", paxoscluster="shop", pod="shop-0", queue="mail", type=""}', values: '0x4 stale'}
+      - {series: 'synod_queue_undeclared_jobs{namespace="ns", paxoscluster="shop", pod="shop-0", queue="mail", type="sms"}', values: '_x5 3x25'}
+      - {series: 'synod_queue_dead_letters{namespace="ns", paxoscluster="shop", pod="shop-0", queue="mail"}', values: '0x30'}
+      - {series: 'synod_queue_stalled{namespace="ns", paxoscluster="shop", pod="shop-0", queue="mail"}', values: '0x4 1x25'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: SynodQueueFailing, exp_alerts: []}
+      - eval_time: 22m
+        alertname: SynodQueueFailing
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, queue: mail, type: sms}
+            exp_annotations:
+              summary: "The queue mail of ns/shop has no worker for jobs of the type sms."
+              description: "The log is not trimmed past these jobs until they are finished, retried or cancelled."
   - name: "SynodReplicaFailing: a replica stops; its release is reverted, which a member that is cut off does not learn"
     interval: 1m
     input_series:

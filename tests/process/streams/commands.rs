@@ -141,7 +141,11 @@ async fn exit_code_of_a_command_settles_its_job() {
         json!({"created": false})
     );
     run(member, "append --type job 0 1 65");
-    let mut worker = Background::start(member, "queue work jobs --concurrency 2", r#"exit "$(cat)""#);
+    let mut worker = Background::start(
+        member,
+        "queue work jobs --concurrency 2",
+        r#"code=$(cat); echo "code $code" >&2; exit "$code""#,
+    );
     queue_until(&queue, "all jobs are settled", |status| status.backlog == 0).await;
     worker.terminate();
     assert!(worker.0.wait().unwrap().success());
@@ -149,7 +153,10 @@ async fn exit_code_of_a_command_settles_its_job() {
     let dead = dead.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     assert_eq!(
         Value::from_iter(dead.map(|job| json!([job["entry"]["index"], job["attempts"], job["error"]]))),
-        json!([[2, 2, "sh ended with exit status: 1"], [3, 1, "sh ended with exit status: 65"]])
+        json!([
+            [2, 2, "sh ended with exit status: 1\ncode 1"],
+            [3, 1, "sh ended with exit status: 65\ncode 65"]
+        ])
     );
     assert_eq!(run(member, "queue cancel jobs 3"), "cancelled 1 job\n");
     assert_eq!(run_json(member, "queue jobs jobs --state dead")["entry"]["type"], "job");

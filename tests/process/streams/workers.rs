@@ -91,3 +91,61 @@ async fn each_job_has_one_result_while_workers_and_leaders_die() {
     assert_eq!(count, JOBS);
     println!("{JOBS} jobs, {count} results, {KILLS} workers and {KILLS} leaders killed");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
+async fn a_hung_handler_is_cancelled_and_later_jobs_run() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let timeout = Some(Duration::from_secs(1));
+    let queue =
+        create_queue(&client, QueueOptions { timeout, max_attempts: Some(1), ..QueueOptions::default() })
+            .await;
+    let jobs = ["hangs", "four", "4"].map(|text| NewEntry::new(text).event_type("job"));
+    client.append_entries(jobs.into(), AppendOptions::default()).await.unwrap();
+    let handler = |job: Job| async move {
+        if job.entry.index == 1 {
+            std::future::pending::<()>().await;
+        }
+        job.entry.text()?.parse::<u32>()?;
+        Ok(())
+    };
+    let is_done =
+        async { drop(queue_until(&queue, "the last job is done", |status| status.acknowledged == 1).await) };
+    queue.work_with(WorkOptions::default(), is_done, handler).await.unwrap();
+    let dead: Vec<_> = queue.jobs(Some(synod_client::JobState::Dead)).try_collect().await.unwrap();
+    assert!(dead[1].error.as_ref().unwrap().contains("ParseIntError: invalid digit"), "{dead:?}");
+}
+
+/// The old worker waits first, so the new one would never wake if both stood in one line.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
+async fn workers_of_three_releases_get_only_what_they_have_declared() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let [mail, sms, fax] = [(); 3].map(|()| connect(&cluster.members[0]).queue("messages"));
+    for (queue, event_type) in [(&mail, "mail"), (&sms, "sms"), (&fax, "fax")] {
+        let options = QueueOptions { max_in_flight: Some(10), ..QueueOptions::default() };
+        queue.create_with(Query::types([event_type]), options).await.unwrap();
+    }
+    let append = async |event_type: &str, count: usize| {
+        let entries = vec![NewEntry::new("").event_type(event_type); count];
+        client.append_entries(entries, AppendOptions::default()).await.unwrap();
+    };
+    append("fax", 500).await;
+    let waiting = tokio::spawn({
+        let mail = mail.clone();
+        async move { mail.claim(5, TIMEOUT).await.unwrap() }
+    });
+    let status =
+        queue_until(&mail, "all are passed over", |status| status.records == 500 && status.stalled.is_some())
+            .await;
+    assert!(status.stalled.unwrap().contains(r#"entry 1 of the type "fax""#));
+
+    let (claimed, ()) = tokio::join!(sms.claim(5, TIMEOUT), append("sms", 1));
+    assert_eq!(super::queues::indexes(&claimed.unwrap()), [501]);
+    append("mail", 1).await;
+    assert_eq!(super::queues::indexes(&waiting.await.unwrap()), [502]);
+    assert_eq!(super::queues::indexes(&fax.claim(2, TIMEOUT).await.unwrap()), [1, 2]);
+    assert_eq!(mail.get(Consistency::Linearizable).await.unwrap().stalled, None);
+}

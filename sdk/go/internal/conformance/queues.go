@@ -17,7 +17,7 @@ type queueArguments struct {
 	MaxAttempts    uint32         `json:"max_attempts"`
 	BackoffMs      int64          `json:"backoff_ms"`
 	MaxBackoffMs   int64          `json:"max_backoff_ms"`
-	OrderBy        string         `json:"order_by"`
+	OrderBy        *string        `json:"order_by"`
 	MaxInFlight    uint32         `json:"max_in_flight"`
 	MaxDeadLetters uint32         `json:"max_dead_letters"`
 	After          *uint64        `json:"after"`
@@ -89,8 +89,13 @@ func (c call) queueConfig() synod.QueueConfig {
 	if c.DeadLetterTTLMs != nil {
 		ttl = new(milliseconds(*c.DeadLetterTTLMs))
 	}
+	var orderBy string
+	var reset []string
+	if c.OrderBy != nil {
+		orderBy, reset = *c.OrderBy, []string{"order_by"}
+	}
 	return synod.QueueConfig{
-		Query: c.Query.of(), Lease: milliseconds(c.LeaseMs), MaxAttempts: c.MaxAttempts, OrderBy: c.OrderBy,
+		Query: c.Query.of(), Lease: milliseconds(c.LeaseMs), MaxAttempts: c.MaxAttempts, OrderBy: orderBy, Reset: reset,
 		Backoff: milliseconds(c.BackoffMs), MaxBackoff: milliseconds(c.MaxBackoffMs),
 		MaxInFlight: c.MaxInFlight, MaxDeadLetters: c.MaxDeadLetters,
 		JobTimeout: milliseconds(c.JobTimeoutMs), MaxLeased: c.MaxLeased, Rate: c.Rate, OnDeadLetter: onDeadLetter[c.OnDeadLetter],

@@ -3,16 +3,27 @@
 from __future__ import annotations
 
 import secrets
+import threading
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 
 from synod import _validate
 from synod._connection import Connection
 from synod._job import WORKER_NAME
-from synod.v1 import queues_pb2
+from synod.v1 import log_pb2, queues_pb2
 
 _MAX_QUEUES = 256
 _MAX_WEIGHT = (1 << 32) - 1
+_declaring = threading.Lock()
+
+
+def declare(connection: Connection, queue: str, added: log_pb2.Query) -> None:
+    """Adds to what the client has declared for this queue, as a creation adds to the queue's query."""
+    with _declaring:
+        former = connection.declarations.get(queue, added)
+        items = [*former.items, *(item for item in added.items if item not in former.items)]
+        # A query without items matches everything.
+        connection.declarations[queue] = log_pb2.Query(items=items if former.items and added.items else [])
 
 
 class ClaimSources:
@@ -56,6 +67,8 @@ class Claim:
         """The next request, for up to `count` jobs."""
         request = self._sources.request(count, wait)
         request.id = self._id
+        if declarations := self._connection.declarations:
+            request.queries.extend(declarations.get(name, log_pb2.Query()) for name in request.queues)
         self._unanswered += 1
         return request
 

@@ -149,6 +149,8 @@ class Connection:
         self._process = os.getpid()
         self._root = Scope()
         self.workers = Workers()
+        #: By the name of a queue: the union of the queries with which this client has created it. Its claims carry that.
+        self.declarations: dict[str, log_pb2.Query] = {}
         self._events = CallbackQueue(self.workers)
         self._channels = [Channel(target) for _ in range(3)]
         appends, requests, checkpoints = self._channels

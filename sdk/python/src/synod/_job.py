@@ -116,7 +116,8 @@ class JobInfo:
     error: str
     #: The host of the last attempt.
     worker: str
-    #: About when the running attempt began, and when the delay, lease or backoff ends; None in other states.
+    #: About when the running attempt began or the dead letter died, and when the delay, lease or backoff ends or the
+    #: dead letter expires; otherwise None.
     start_time: datetime | None
     next_time: datetime | None
 

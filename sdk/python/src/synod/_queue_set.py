@@ -36,7 +36,8 @@ class QueueSet:
         Nor has it after `Snooze`.
 
         It returns when `stop` is set and the running handlers have finished. Without `stop`, on the main thread, SIGTERM
-        and SIGINT do that. It waits for a cluster that is unavailable, and raises other errors, such as NOT_FOUND/QUEUE."""
+        and SIGINT do that. It waits for a cluster that is unavailable, and raises other errors, such as NOT_FOUND/QUEUE.
+        If a handler does not return after its job's timeout, it finishes the other jobs and raises LEASE_LOST/JOB."""
         if not callable(handler) or inspect.iscoroutinefunction(handler):
             raise TypeError("handler must be a function, and not async: use synod.aio for that")
         if stop is not None and not isinstance(stop, threading.Event):

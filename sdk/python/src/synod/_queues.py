@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING, Any, Literal, TypedDict
 
 from synod import _validate
+from synod._claims import declare
 from synod._connection import Connection
 from synod._job import (
     JOB_OUTCOMES,
@@ -47,13 +48,13 @@ class QueueOptions(TypedDict, total=False):
     lease: float | timedelta | None
     #: The longest run of one attempt; 1 s to 30 days, by default 1 hour.
     job_timeout: float | timedelta | None
-    #: A job becomes a dead letter when so many attempts have failed or timed out; by default 5.
+    #: A job becomes a dead letter when so many attempts have failed or timed out; by default 30.
     max_attempts: int | None
     #: The delay after a failed attempt doubles from one to the other; by default 1 s and 10 minutes.
     backoff: float | timedelta | None
     max_backoff: float | timedelta | None
     #: A tag prefix. Jobs with the same tag of this prefix are a group, and groups take turns. Only an update with
-    #: `after` can change it.
+    #: `after` can change it, and "" removes the groups.
     order_by: str | None
     #: How many jobs of one group are leased or retrying at once; by default 1. Only with 1 do they run in order.
     max_per_group: int | None
@@ -118,7 +119,7 @@ class QueueInfo:
     #: The index and the time of the oldest unfinished job; 0 and None if there is none.
     oldest_index: int
     oldest_time: datetime | None
-    #: Why the queue takes no new jobs, and what to do; empty if it does.
+    #: Why the queue takes no new jobs or some have no worker, and what to do; empty if all is well.
     stalled: str
     paused: bool
     #: The number of jobs that are not due yet, counted like `backlog`.
@@ -151,14 +152,17 @@ class Queue(QueueSet):
         self, query: Query, *, after: int | None = None, timeout: float | None = None, **options: Unpack[QueueOptions]
     ) -> bool:
         """Creates the queue, or adds `query` to its own and sets the given `QueueOptions`. Returns whether this request
-        created it. Only entries after the index `after` become jobs; by default all that the log has.
+        created it. Only entries after the index `after` become jobs; by default all that the log has. From then on,
+        this client claims only the jobs that match a query with which it has created the queue.
 
         Fails with CONFLICT/QUEUE if the queue has another `order_by`. Without `after`, it also does if a new queue would
         repeat the finished jobs of another, or if the log has entries of an added type."""
         config = _config(encode_query("query", query), options)
         after = _validate.optional_integer("after", after)
         request = queues_pb2.CreateQueueRequest(name=self.name, config=config, after=after)
-        return bool(self._connection.request(self._service.CreateQueue, request, timeout).created)
+        response = self._connection.request(self._service.CreateQueue, request, timeout)
+        declare(self._connection, self.name, config.query)
+        return bool(response.created)
 
     def update(
         self,
@@ -174,7 +178,9 @@ class Queue(QueueSet):
         and have no leased job."""
         config = _config(None if query is None else encode_query("query", query), options)
         _validate.optional_integer("after", after)
-        self._update(timeout, config=config, after=after)
+        # No other option may be given as a zero that the member would take for "unchanged".
+        mask = [] if options.get("order_by") is None else ["order_by"]
+        self._update(timeout, config=config, after=after, update_mask=mask)
 
     def skip_expired(self, *, timeout: float | None = None) -> None:
         """Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left."""
@@ -241,6 +247,7 @@ class Queue(QueueSet):
     def delete(self, *, timeout: float | None = None) -> None:
         """Deletes the queue with its dead letters, if it exists. The entries stay in the log."""
         self._connection.request(self._service.DeleteQueue, queues_pb2.DeleteQueueRequest(name=self.name), timeout)
+        self._connection.declarations.pop(self.name, None)
 
     def jobs(
         self,

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import threading
 import time
+import traceback
 from collections.abc import Callable
 from datetime import timedelta
 from functools import partial
+from pathlib import PurePath
 from typing import Any
 
 from synod import _validate
@@ -17,6 +19,8 @@ from synod._errors import (
     NotAppendedError,
     OutcomeUnknownError,
     PermanentError,
+    Reason,
+    Resource,
     Snooze,
     SynodError,
     is_final,
@@ -35,6 +39,10 @@ _ERROR_END_LENGTH = 4_096
 _USABLE_LEASE = 0.9
 #: Seconds before a job is released after an outage, so that it does not run in a tight loop.
 _OUTAGE_PAUSE = 1.0
+#: After its timeout, a handler has the length of a lease to return, and at least so many seconds.
+_STOP_TIME = 5.0
+#: The innermost frames of a traceback that a job keeps.
+_ERROR_FRAMES = 3
 
 #: How to settle a job: the action of a SettleRequest, or empty for not at all.
 _Action = dict[str, Any]
@@ -58,10 +66,12 @@ class Worker:
         self._running = 0
         self._finished = threading.Condition()
         self._should_stop: Callable[[], bool] = lambda: False
+        #: The error for a handler that has not returned after its timeout.
+        self._hang: SynodError | None = None
 
     def run(self, should_stop: Callable[[], bool]) -> None:
-        """Works until it should stop or a claim fails permanently, then waits for the running handlers."""
-        self._should_stop = should_stop
+        """Works until it should stop, a claim fails permanently or a handler hangs, then waits for the other handlers."""
+        self._should_stop = lambda: self._hang is not None or should_stop()
         try:
             with Claim(self._connection, self._sources) as claim:
                 self._claim_until_stopped(claim)
@@ -69,6 +79,8 @@ class Worker:
             self._should_stop = lambda: True
             with self._finished:
                 self._finished.wait_for(lambda: not self._running)
+        if self._hang is not None:
+            raise self._hang
 
     def _claim_until_stopped(self, claim: Claim) -> None:
         connection, scope, backoff, is_failing = self._connection, self._connection.scope(), Backoff(), False
@@ -104,10 +116,20 @@ class Worker:
 
     def _process(self, job: Job, leased_at: float) -> None:
         """`leased_at` is the earliest start of the job's lease."""
+        action: _Action = {}
+        finish = partial(self._finish, job, threading.Lock())
         try:
             if is_late := time.monotonic() >= leased_at + job.lease * _USABLE_LEASE:
                 logger.warning("job %d in the queue %s arrived too late for its lease", job.entry.index, job.queue)
-            action = _RELEASE if is_late or self._should_stop() else self._run_leased(job, leased_at)
+            action = _RELEASE if is_late or self._should_stop() else self._run_leased(job, leased_at, finish)
+        finally:
+            finish(action)
+
+    def _finish(self, job: Job, once: threading.Lock, action: _Action) -> None:
+        """Settles a job and frees its slot. A handler that returns after it was given up finds `once` taken."""
+        if not once.acquire(blocking=False):
+            return
+        try:
             if action and not job._is_acked():
                 self._settle(job, action)
         finally:
@@ -115,8 +137,8 @@ class Worker:
                 self._running -= 1
                 self._finished.notify()
 
-    def _run_leased(self, job: Job, leased_at: float) -> _Action:
-        """Runs the handler while another thread extends the lease."""
+    def _run_leased(self, job: Job, leased_at: float, finish: Callable[[_Action], None]) -> _Action:
+        """Runs the handler while another thread extends the lease. That thread calls `finish` if the handler hangs."""
         done = threading.Event()
         after_loss: _Action = {}
 
@@ -126,6 +148,9 @@ class Worker:
                 job.lease_lost.set()
                 self._on_lost(job)
                 logger.warning("job %d in the queue %s has lost its lease", job.entry.index, job.queue)
+            if not done.wait(leased_at + job.timeout + max(job.lease, _STOP_TIME) - time.monotonic()):
+                self._stop_for_hang(job)
+                finish(after_loss)
 
         self._connection.workers.run(keep_lease)
         try:
@@ -134,6 +159,12 @@ class Worker:
             done.set()
         # A handler that was told to stop may return without having done the job.
         return after_loss if job.lease_lost.is_set() else action
+
+    def _stop_for_hang(self, job: Job) -> None:
+        """Only the end of the process stops a thread, and each further attempt at the job would take another slot."""
+        text = f"the handler of job {job.entry.index} in the queue {job.queue} has not stopped after its timeout"
+        logger.error("%s, so the worker ends when its other jobs are finished", text)
+        self._hang = SynodError(Reason.LEASE_LOST, f"{text}: restart the process", resource=Resource.JOB)
 
     def _handle(self, job: Job) -> _Action:
         """Runs the handler, and returns how to settle the job."""
@@ -154,7 +185,7 @@ class Worker:
             if not isinstance(error, PermanentError) and any(map(_is_outage, (error, error.__cause__))):
                 time.sleep(_OUTAGE_PAUSE)
                 return _RELEASE
-            message = shorten_error(str(error) or type(error).__name__).encode(errors="replace").decode()
+            message = shorten_error(_describe(error)).encode(errors="replace").decode()
             return {"dead_letter" if isinstance(error, PermanentError) else "fail": {"error": message}}
         return {"ack": {}}
 
@@ -202,6 +233,19 @@ class Worker:
         """Returns whether the receipt was valid."""
         request = queues_pb2.SettleRequest(queue=job.queue, receipts=[job.receipt], **action)
         return not self._connection.request(self._connection.queues.Settle, request, timeout).lost
+
+
+def _describe(error: BaseException) -> str:
+    """The type and the message of an exception, and a line for each of the innermost frames of the application."""
+    name, message = type(error).__name__, str(error)
+    if isinstance(error, PermanentError):
+        return message or name
+    frames = [
+        f"{PurePath(frame.f_code.co_filename).name}:{line} in {frame.f_code.co_name}"
+        for frame, line in traceback.walk_tb(error.__traceback__)
+        if not str(frame.f_globals.get("__name__")).startswith(("synod.", "concurrent.futures."))
+    ]
+    return "\n".join([f"{name}: {message}" if message else name, *frames[-_ERROR_FRAMES:]])
 
 
 def shorten_error(text: str) -> str:

@@ -1,11 +1,13 @@
 //! Work queues: the entries that match a query, leased to competing workers.
 
+mod declarations;
 mod job;
 mod operations;
 mod set;
 mod status;
 mod worker;
 
+pub(crate) use declarations::Declarations;
 pub use job::Job;
 pub(crate) use job::{PendingAck, required_leases};
 pub use operations::{Cancellation, JobInfo, JobOutcome, JobState};
@@ -122,19 +124,25 @@ impl Queue {
     /// Creates the queue, or widens its query and sets the given options. Returns whether it is new; `false` also if
     /// an earlier attempt created it.
     ///
+    /// From then on, this client and its clones claim only the jobs that match a query with which they have created the queue.
+    ///
     /// # Errors
     /// See [`RequestError`]; `Reason::Conflict` if it has another order or needs [`QueueOptions::after`], and
     /// `Reason::TooMany`.
     pub async fn create_with(&self, query: Query, options: QueueOptions) -> Result<bool, RequestError> {
         let (name, after) = (self.name.clone(), options.after);
-        let request = CreateQueueRequest { name, config: Some(options.into_wire(Some(query))?), after };
+        let config = options.into_wire(Some(query))?;
+        let declaration = config.query.clone().unwrap_or_default();
+        let request = CreateQueueRequest { name, config: Some(config), after };
         let response =
             call(
                 &self.client,
                 request,
                 |mut service, request| async move { service.create_queue(request).await },
             );
-        Ok(response.await?.created)
+        let created = response.await?.created;
+        self.client.declarations.insert(&self.name, declaration);
+        Ok(created)
     }
 
     /// Leases up to `max` (1 to 1,000) of the next available jobs. If there is none, waits up to `wait` for one. A lost
@@ -259,6 +267,7 @@ impl Queue {
             |mut service, request| async move { service.delete_queue(request).await },
         )
         .await?;
+        self.client.declarations.remove(&self.name);
         Ok(())
     }
 }

@@ -96,9 +96,9 @@ pub struct JobInfo {
     pub error: Option<String>,
     /// The worker of its last attempt, if that gave a name.
     pub worker: Option<String>,
-    /// About when the running attempt began.
+    /// About when the running attempt began, or when the dead letter died.
     pub start_time: Option<SystemTime>,
-    /// About when its state ends: the due time, or the end of the lease or backoff.
+    /// About when its state ends: the due time, the end of the lease or backoff, or the expiry of a dead letter.
     pub next_time: Option<SystemTime>,
 }
 
@@ -142,9 +142,9 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn update(&self, query: Option<Query>, options: QueueOptions) -> Result<(), RequestError> {
-        let after = options.after;
+        let (after, update_mask) = (options.after, options.update_mask());
         let config = Some(options.into_wire(query)?);
-        self.send_update(UpdateQueueRequest { config, after, ..Default::default() }).await
+        self.send_update(UpdateQueueRequest { config, after, update_mask, ..Default::default() }).await
     }
 
     /// Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left.

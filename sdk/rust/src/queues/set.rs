@@ -132,6 +132,7 @@ impl<'a> Claim<'a> {
             worker: self.set.worker.clone(),
             id: self.id.clone(),
             cancel: false,
+            queries: self.set.client.declarations.of(self.set.queues.iter().map(|(name, _)| name)),
         }
     }
 

@@ -10,14 +10,14 @@ use synod_proto::{duration, v1};
 pub struct QueueOptions {
     /// How long a worker has for a job unless it extends the lease: 1 s to 24 h; default 30 s.
     pub lease: Option<Duration>,
-    /// A job becomes a dead letter when this many attempts have failed or timed out: 1 to 1,000,000; default 5.
+    /// A job becomes a dead letter when this many attempts have failed or timed out: 1 to 1,000,000; default 30.
     pub max_attempts: Option<u32>,
     /// The delay after the first failed attempt, doubled after each further one: 1 ms to 24 h; default 1 s.
     pub backoff: Option<Duration>,
     /// The longest such delay: up to 24 h; default 10 minutes.
     pub max_backoff: Option<Duration>,
     /// A tag prefix, such as `tenant:`. Jobs with the same tag of this prefix are a group, and groups take turns. It can be
-    /// changed only together with `after`.
+    /// changed only together with `after`, and an empty one removes the groups.
     pub order_by: Option<String>,
     /// How many jobs of one group are leased or retrying at once; default 1. Only with 1 do they run in order.
     pub max_per_group: Option<u32>,
@@ -65,6 +65,18 @@ impl OnDeadLetter {
 }
 
 impl QueueOptions {
+    /// The given options whose zero the member would otherwise take for "unchanged".
+    pub(super) fn update_mask(&self) -> Vec<String> {
+        let given = [
+            ("order_by", self.order_by.is_some()),
+            ("lease", self.lease.is_some()),
+            ("backoff", self.backoff.is_some()),
+            ("max_backoff", self.max_backoff.is_some()),
+            ("timeout", self.timeout.is_some()),
+        ];
+        given.into_iter().filter(|(_, is_given)| *is_given).map(|(name, _)| name.to_owned()).collect()
+    }
+
     pub(super) fn into_wire(self, query: Option<Query>) -> Result<v1::QueueConfig, RequestError> {
         let on_dead_letter = match self.on_dead_letter {
             None => v1::OnDeadLetter::Unspecified,

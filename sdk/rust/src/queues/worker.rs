@@ -8,10 +8,11 @@ use crate::retry::{ATTEMPT_TIMEOUT, Backoff, next_timeout};
 use std::any::Any;
 use std::fmt::Display;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use synod_proto::v1::settle_request::{Ack, Action, DeadLetter, Fail, Release};
+use synod_proto::v1::{Reason, Resource};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -23,6 +24,8 @@ const CLAIM_WAIT: Duration = Duration::from_secs(1);
 const USABLE_LEASE: f64 = 0.9;
 /// Pause before a job is released after an outage, so that it does not run in a tight loop.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
+/// After its timeout, a handler has the length of a lease to stop, and at least this long.
+const STOP_TIME: Duration = Duration::from_secs(5);
 const RELEASE: Action = Action::Release(Release { delay: None });
 const MAX_SNOOZE: Duration = Duration::from_hours(24);
 
@@ -83,8 +86,11 @@ impl JobError {
 impl<E: Display + 'static> From<E> for JobError {
     fn from(error: E) -> JobError {
         let is_outage = (&error as &dyn Any).downcast_ref().is_some_and(AppendError::is_outage);
+        // A text or a boxed error has no type that would tell the reader anything.
+        let name = std::any::type_name::<E>();
+        let is_plain = ["&", "alloc::", "anyhow::", "eyre::"].iter().any(|prefix| name.starts_with(prefix));
         JobError {
-            message: format!("{error:#}"),
+            message: if is_plain { format!("{error:#}") } else { format!("{name}: {error:#}") },
             kind: if is_outage { ErrorKind::Outage } else { ErrorKind::Failure },
         }
     }
@@ -112,6 +118,7 @@ impl Queue {
     /// | returns [`JobError::permanent`] | becomes a dead letter |
     /// | returns [`JobError::release`] or [`JobError::snooze`] | runs again, and has not used an attempt |
     /// | runs until the queue's `timeout` | is retried as after an error; [`Job::lease_lost`] notifies the handler |
+    /// | still runs one lease later, and at least 5 s | is retried likewise; the handler's future is dropped |
     /// | returns an [`AppendError`] that is not [final](RequestError::is_final), as on a full disk | runs again, and has not used an attempt |
     ///
     /// When `stop` resolves, the worker starts no more jobs, waits for the running handlers, and settles their jobs. Dropping
@@ -119,7 +126,8 @@ impl Queue {
     /// and logged with `tracing`.
     ///
     /// # Errors
-    /// Returns an error that a retry cannot resolve, such as `Reason::NotFound`, after the running handlers have finished.
+    /// Returns an error that a retry cannot resolve, such as `Reason::NotFound`, after the running handlers have finished. It is
+    /// `Reason::LeaseLost` if a handler that has timed out blocks its thread, so that only the end of the process can stop it.
     pub async fn work_with<H, F>(
         &self,
         options: WorkOptions,
@@ -165,7 +173,11 @@ impl QueueSet {
         if options.concurrency == 0 {
             return Err(RequestError::invalid_argument("a worker's concurrency is at least 1"));
         }
-        let worker = Worker { queues: Arc::new(self.clone()), stopping: CancellationToken::new() };
+        let worker = Worker {
+            queues: Arc::new(self.clone()),
+            stopping: CancellationToken::new(),
+            hang: Arc::default(),
+        };
         let mut running = pin!(worker.run(options.concurrency, Arc::new(handler)));
         tokio::select! {
             biased;
@@ -181,6 +193,8 @@ impl QueueSet {
 struct Worker {
     queues: Arc<QueueSet>,
     stopping: CancellationToken,
+    /// The error for the first handler that could not be stopped.
+    hang: Arc<OnceLock<RequestError>>,
 }
 
 impl Worker {
@@ -224,7 +238,7 @@ impl Worker {
         drop(claim);
         while running.join_next().await.is_some() {}
         self.queues.client.await_withdrawals().await;
-        result
+        self.hang.get().cloned().map_or(result, Err)
     }
 
     /// Makes a single attempt, so that the worker can stop during an outage. Also returns the earliest start of the leases.
@@ -261,22 +275,49 @@ impl Worker {
         if is_late || self.stopping.is_cancelled() {
             return self.settle(&job, RELEASE).await;
         }
-        let mut handling = pin!(handle(&job, handler));
-        let action = tokio::select! {
+        let ended = CancellationToken::new();
+        let end_of_handler = ended.clone().drop_guard();
+        let handler = async move {
+            let _end_of_handler = end_of_handler;
+            handler.await
+        };
+        let action = self.run_leased(&job, leased_at, handler).await;
+        if let Some(action) = action.filter(|_| !job.state.is_acknowledged()) {
+            self.settle(&job, action).await;
+        }
+        // The handler has returned, or its task was cancelled. A cancellation does not reach code that blocks its thread.
+        if timeout_at(Instant::now() + STOP_TIME, ended.cancelled()).await.is_err() {
+            let message = format!(
+                "the handler of job {} in the queue {} has not stopped after its timeout: restart the process",
+                job.entry.index, job.queue
+            );
+            self.hang.get_or_init(|| RequestError::local(Reason::LeaseLost.of(Resource::Job), message));
+            self.stopping.cancel();
+        }
+    }
+
+    /// Runs the handler while it extends the lease, and returns how to settle the job, if at all.
+    async fn run_leased(
+        &self,
+        job: &Job,
+        leased_at: Instant,
+        handler: impl Future<Output = Result<(), JobError>> + Send + 'static,
+    ) -> Option<Action> {
+        let mut handling = pin!(handle(job, handler));
+        tokio::select! {
             biased;
             action = &mut handling => Some(action),
-            action = self.keep_lease(&job, leased_at) => {
+            action = self.keep_lease(job, leased_at) => {
                 if !job.state.is_acknowledged() {
                     tracing::warn!(queue = job.queue, index = job.entry.index, "the lease of a running job is lost");
                     job.state.lease_lost.cancel();
                 }
                 // A handler that was told to stop may return `Ok` without having done the job.
-                handling.await;
+                if timeout_at(leased_at + job.timeout + job.lease.max(STOP_TIME), handling).await.is_err() {
+                    tracing::warn!(queue = job.queue, index = job.entry.index, "a handler is cancelled after its timeout");
+                }
                 action
             }
-        };
-        if let Some(action) = action.filter(|_| !job.state.is_acknowledged()) {
-            self.settle(&job, action).await;
         }
     }
 

@@ -160,7 +160,7 @@ export interface JobInfo {
   error: string;
   /** The host of the last attempt. */
   worker: string;
-  /** About when the running attempt began. */
+  /** About when the running attempt began, or when the dead letter died. */
   startTime: Date | undefined;
   /** About when its delay, lease or backoff ends. */
   nextTime: Date | undefined;

@@ -18,6 +18,7 @@ import {
   validateIndexes,
 } from "./job.js";
 import { QueueSet } from "./set.js";
+import { declarationsOf, declare } from "./sources.js";
 
 /** The configuration of a queue. Durations are milliseconds. */
 export interface QueueConfig {
@@ -25,13 +26,13 @@ export interface QueueConfig {
   query: Query;
   /** How long a worker has for a job unless it extends the lease: 1 s to 24 h; by default 30 s. */
   lease: number;
-  /** A job becomes a dead letter when this many attempts have failed or timed out; by default 5. */
+  /** A job becomes a dead letter when this many attempts have failed or timed out; by default 30. */
   maxAttempts: number;
   /** The delay after the first failed attempt, doubled after each further one; by default 1 s. */
   backoff: number;
   /** The longest such delay; by default 10 minutes. */
   maxBackoff: number;
-  /** A tag prefix. Jobs with the same tag of this prefix are a group, and groups take turns. Only a seek can change it. */
+  /** A tag prefix. Jobs with the same tag of this prefix are a group, and groups take turns. Only a seek changes it; "" is none. */
   orderBy: string;
   /** How many jobs of one group are leased or retrying at once; by default 1. Only with 1 do they run in order. */
   maxPerGroup: number;
@@ -91,7 +92,7 @@ export interface QueueInfo {
   oldestIndex: number;
   /** The time of that job's entry. */
   oldestTime: Date | undefined;
-  /** Why the queue takes no new jobs, and what to do; empty if it does. */
+  /** Why the queue takes no new jobs or some have no worker, and what to do; empty if all is well. */
   stalled: string;
   paused: boolean;
   /** The number of jobs that are not due yet, counted like `backlog`. */
@@ -182,19 +183,25 @@ export class Queue extends QueueSet {
    * Creates the queue, or adds `query` to its own and sets the given options. Resolves to whether this request created it. Fails
    * with `CONFLICT/QUEUE` if the queue has another `orderBy`. Without `after`, it also does if a new queue would repeat the
    * finished jobs of another, or if the log has entries of an added type.
+   *
+   * From then on, this client claims only the jobs that match a query with which it has created the queue.
    */
   async create(query: Query, options?: CreateQueueOptions): Promise<boolean> {
     const { timeout, signal, after = null, jobTimeout = null, ...rest } = validate.options(options, CREATE_OPTIONS);
     const config = { ...encodeFilter(validateQuery(query, "query")), timeout: jobTimeout, ...rest };
     const request = { name: this.name, config, after };
-    return (await this.#channel.request("Queues/CreateQueue", request, { timeout, signal })).created ?? false;
+    const { created } = await this.#channel.request("Queues/CreateQueue", request, { timeout, signal });
+    declare(this.#channel, this.name, config.query ?? {});
+    return created ?? false;
   }
 
   /** Changes the given options. A new `query` applies to the entries that are appended later. */
   async update(options: UpdateQueueOptions): Promise<void> {
     const { timeout, signal, after = null, query, jobTimeout = null, ...rest } = validate.options(options, UPDATE_OPTIONS);
     const config = { ...(query ? encodeFilter(query) : {}), timeout: jobTimeout, ...rest };
-    await this.#channel.request("Queues/UpdateQueue", { name: this.name, config, after }, { timeout, signal });
+    // No other option may be given as a zero that the member would take for "unchanged".
+    const updateMask = rest.orderBy === undefined ? [] : ["order_by"];
+    await this.#channel.request("Queues/UpdateQueue", { name: this.name, config, after, updateMask }, { timeout, signal });
   }
 
   /** Lets a queue that has exceeded its grant's retention hold continue with the jobs that are left. */
@@ -283,6 +290,7 @@ export class Queue extends QueueSet {
   /** Deletes the queue with its dead letters, if it exists. The entries stay in the log. */
   async delete(options?: RequestOptions): Promise<void> {
     await this.#channel.request("Queues/DeleteQueue", { name: this.name }, validate.options(options, REQUEST_OPTIONS));
+    declarationsOf(this.#channel).delete(this.name);
   }
 
   /** Unfinished jobs and dead letters, by index. A long list is not one view of the queue. */

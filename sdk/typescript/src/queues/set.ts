@@ -37,7 +37,7 @@ export class QueueSet {
   /** @internal */
   constructor(channel: Channel, queues: unknown) {
     this.#channel = channel;
-    this.#sources = new ClaimSources(queues);
+    this.#sources = new ClaimSources(channel, queues);
   }
 
   /**
@@ -48,7 +48,8 @@ export class QueueSet {
    * If the error is that of an append which the log could not take, as on a full disk, the job has not used an attempt.
    * Nor has it after a Snooze.
    *
-   * It waits for a cluster that is unavailable, and rejects with other errors, such as `NOT_FOUND/QUEUE`.
+   * It waits for a cluster that is unavailable, and rejects with other errors, such as `NOT_FOUND/QUEUE`. If a handler does
+   * not settle after its job's timeout, it finishes the other jobs and rejects with `LEASE_LOST/JOB`: end the process then.
    */
   async work(handler: Handler, options?: WorkOptions): Promise<void> {
     if (typeof handler !== "function") throw validate.wrongType("handler", "a function", handler);

@@ -24,6 +24,8 @@ const CLAIM_TIMEOUT = 5_000;
 const USABLE_LEASE = 0.9;
 /** The pause before a job is released after an outage, so that it does not run in a tight loop. */
 const OUTAGE_PAUSE = 1_000;
+/** After its timeout, a handler has the length of a lease to settle, and at least this long. */
+const STOP_TIME = 5_000;
 /** Gives a job back without using an attempt. */
 const RELEASE: SettleRequest = { release: {} };
 const TIMED_OUT: SettleRequest = { fail: { error: "the attempt timed out" } };
@@ -41,6 +43,8 @@ export class Worker {
   #hasEnded = false;
   #running = 0;
   #claimTimeout = CLAIM_TIMEOUT;
+  /** The error for a handler that has not settled after its timeout. */
+  #hang: SynodError | undefined;
 
   constructor(channel: Channel, sources: ClaimSources, handler: Handler, stop: AbortSignal | undefined) {
     this.#channel = channel;
@@ -50,10 +54,10 @@ export class Worker {
   }
 
   get #isStopping(): boolean {
-    return this.#hasEnded || Boolean(this.#stop?.aborted);
+    return this.#hasEnded || this.#hang !== undefined || Boolean(this.#stop?.aborted);
   }
 
-  /** Works until `stop` aborts or a claim fails permanently, then waits for the running handlers. */
+  /** Works until `stop` aborts, a claim fails permanently or a handler hangs, then waits for the other handlers. */
   async run(concurrency: number): Promise<void> {
     const claim = new Claim(this.#sources);
     try {
@@ -66,6 +70,7 @@ export class Worker {
       await claim.close(this.#channel);
       while (this.#running > 0) await this.#finished.wait([]);
     }
+    if (this.#hang) throw this.#hang;
   }
 
   /** Starts the jobs of one claim, which is retried without a limit. */
@@ -114,10 +119,22 @@ export class Worker {
         warn(error.message);
         job.abort(error);
       });
-    const action = await this.#handle(job);
+    // Most handlers end while their leases are still kept, and so need no second timer.
+    const action = await Promise.race([this.#handle(job), afterLoss.then(() => this.#watchForHang(job, leasedAt, done.signal))]);
     done.abort();
     // A handler that was told to stop may return without having done the job.
     return job.signal.aborted ? afterLoss : action;
+  }
+
+  /** Stops the worker unless the handler is `done` in time. Each further attempt at a job that hangs would take another slot. */
+  async #watchForHang(job: Job, leasedAt: number, done: AbortSignal): Promise<undefined> {
+    const deadline = leasedAt + job.timeout + Math.max(job.lease, STOP_TIME);
+    // A timeout may be longer than a timer can wait.
+    while (!done.aborted && now() < deadline) await sleep(Math.min(deadline - now(), job.lease), [done]).catch(() => undefined);
+    if (done.aborted) return;
+    const text = `the handler of ${describe(job)} has not stopped after its timeout`;
+    warn(`${text}, so the worker ends when its other jobs are finished`);
+    this.#hang = resourceError("LEASE_LOST", "JOB", `${text}: restart the process`);
   }
 
   /** Runs the handler, and returns how to settle the job. */
@@ -133,7 +150,7 @@ export class Worker {
       if (thrown instanceof Snooze) return { release: { delay: fromMilliseconds(thrown.delay) } };
       const message = String(messageOf(thrown));
       if (!job.signal.aborted) warn(`attempt ${job.attempt} of ${describe(job)} failed: ${message}`);
-      const failure = { error: shortenError(message) };
+      const failure = { error: shortenError(withOrigin(thrown, message)) };
       if (thrown instanceof PermanentError) return { deadLetter: failure };
       const causes = [thrown, thrown instanceof Error ? thrown.cause : undefined];
       if (!causes.some((cause) => cause instanceof AppendError && isReconnectable(cause))) return { fail: failure };
@@ -187,6 +204,13 @@ export class Worker {
       warn(`cannot settle ${describe(job)}, so it may be delivered again: ${messageOf(error)}`);
     }
   }
+}
+
+/** Adds the name of an error to its message, and the innermost frame of its stack. */
+function withOrigin(thrown: unknown, message: string): string {
+  if (!(thrown instanceof Error) || thrown instanceof PermanentError) return message;
+  const frame = /^ +(at .*)$/m.exec(String(thrown.stack))?.[1];
+  return `${thrown.name}: ${message}${frame ? `\n${frame}` : ""}`;
 }
 
 function describe({ entry, queue }: Job): string {

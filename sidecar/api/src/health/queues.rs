@@ -31,13 +31,20 @@ pub(super) fn register_queues(registry: &mut Registry, queues: &[Queue]) {
     gauge("dead_letters", "Jobs that failed permanently and hold back trimming", |queue| {
         queue.dead_letters.into()
     });
-    gauge("stalled", "Whether a quota keeps the queue from taking new jobs", |queue| {
+    gauge("stalled", "Whether a quota or a missing worker keeps jobs from running", |queue| {
         (!queue.stalled.is_empty()).into()
     });
     gauge("oldest_job_age_seconds", "Age of the oldest unfinished job; 0 if there is none", |queue| {
         let appended = queue.oldest_time.as_ref().and_then(synod_proto::micros);
         appended.map_or(0, |micros| clock::wall_time().0.saturating_sub(micros) / 1_000_000)
     });
+    let undeclared = Family::<[(&'static str, String); 2], Gauge>::default();
+    for queue in queues {
+        let labels = [("queue", queue.name.clone()), ("type", queue.undeclared_type.clone())];
+        undeclared.get_or_create(&labels).set(queue.undeclared_jobs.into());
+    }
+    let help = "Jobs that no worker has declared, with the type of the first; at the leader only";
+    registry.register("queue_undeclared_jobs", help, undeclared);
     let mut counter = |name: &str, help: &str, read: fn(&Queue) -> u64| {
         let family = Family::<Labels, Counter>::default();
         for queue in queues {

@@ -198,8 +198,12 @@ impl Service {
         // A declaration resets the options that it omits. But an operator of 0.4.0 omits this one because it does not know it, and
         // a newer one always sends it.
         let dead_letter_ttl = live.as_ref().and_then(|live| live.dead_letter_ttl);
-        let defaults =
+        let mut defaults =
             QueueConfig { dead_letter_ttl, ..QueueConfig::new(convert::query(declared.query.take())?) };
+        // An upgrade does not change a queue that was declared with the former default.
+        if live.as_ref().is_some_and(|live| live.max_attempts == QueueConfig::FORMER_MAX_ATTEMPTS) {
+            defaults.max_attempts = QueueConfig::FORMER_MAX_ATTEMPTS;
+        }
         let config = config::from_proto(declared, defaults)?;
         let wanted = config::to_proto(config.clone());
         let live = live.map(config::to_proto);

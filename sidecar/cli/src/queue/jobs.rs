@@ -133,7 +133,7 @@ pub(super) async fn get(Get { target, index }: Get) -> anyhow::Result<()> {
     let details = [
         ("streams", (!job.entry.tags.is_empty()).then(|| escape_bytes(job.entry.tags.join(" ").as_bytes()))),
         ("appended", time(job.entry.time)),
-        ("started", time(job.start_time)),
+        (if job.state == JobState::Dead { "died" } else { "started" }, time(job.start_time)),
         ("payload", Some(escape_bytes(&job.entry.payload))),
     ];
     print_fields(COLUMNS.into_iter().zip(cells(&job)).chain(details))

@@ -90,7 +90,7 @@ pub(super) struct Settings {
     /// How long a job stays with a worker that has stopped responding, 1s to 24h. Default: 30s.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_timeout)]
     lease: Option<Duration>,
-    /// A job becomes a dead letter when this many attempts have failed. Default: 5.
+    /// A job becomes a dead letter when this many attempts have failed. Default: 30, which takes about three hours.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_attempts: Option<u32>,
     /// The delay after the first failed attempt, doubled after each further one, such as 250ms. Default: 1s.
@@ -99,8 +99,8 @@ pub(super) struct Settings {
     /// The longest such delay, up to 24h. Default: 10m.
     #[arg(long, value_name = "DURATION", value_parser = units::parse_positive)]
     max_backoff: Option<Duration>,
-    /// Jobs with the same tag of this prefix, such as tenant:, are a group, and groups take turns.
-    #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    /// Jobs with the same tag of this prefix, such as tenant:, are a group, and groups take turns. Default: '', for no groups.
+    #[arg(long, value_name = "PREFIX")]
     order_by: Option<String>,
     /// With --order-by: how many jobs of a group run at once. Default: 1, which runs them in order.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]

@@ -8,7 +8,6 @@ use crate::{Format, child, stop_signal, units};
 use anyhow::Context;
 use clap::Args;
 use std::ffi::OsString;
-use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_client::{Consistency, Job, JobError, WorkOptions};
@@ -22,7 +21,7 @@ const TEMPORARY_FAILURE: i32 = 75;
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = "The command's exit code settles the job: 0 acknowledges it, 65 turns it into a dead letter, and any \
-                        other fails the attempt: the job runs again after the queue's backoff. The lease is extended while the command runs; if that \
+                        other fails the attempt: the job runs again after the queue's backoff, and keeps the end of standard error. The lease is extended while the command runs; if that \
                         fails, the job is cancelled or times out, or this program is killed, the command is killed. \
                         SIGTERM waits for the running commands.\n\nExample:\n  \
                         synod queue work thumbnails --concurrency 4 -- ./resize"
@@ -61,7 +60,7 @@ struct Handler {
 }
 
 impl Handler {
-    async fn execute(&self, job: &Job) -> anyhow::Result<ExitStatus> {
+    async fn execute(&self, job: &Job) -> anyhow::Result<child::Exit> {
         let mut command = child::command(&self.options.command, &job.entry, &self.log_id)?;
         command.env("SYNOD_JOB_QUEUE", &job.queue);
         command.env("SYNOD_JOB_ATTEMPT", job.attempt.to_string());
@@ -82,8 +81,8 @@ impl Handler {
         let program =
             self.options.command.first().map(|program| program.display().to_string()).unwrap_or_default();
         match status.with_context(|| format!("{program} failed")) {
-            Ok(status) if status.success() => Ok(()),
-            Ok(status) => {
+            Ok(child::Exit { status, .. }) if status.success() => Ok(()),
+            Ok(child::Exit { status, last_errors }) => {
                 if let Some(delay) = self.options.snooze.filter(|_| status.code() == Some(TEMPORARY_FAILURE))
                 {
                     return Err(JobError::snooze(delay));
@@ -93,6 +92,7 @@ impl Handler {
                     "synod: entry {}, attempt {}: {why}",
                     job.entry.index, job.attempt
                 ));
+                let why = format!("{why}\n{last_errors}").trim_end().to_owned();
                 Err(if status.code() == Some(PERMANENT_FAILURE) {
                     JobError::permanent(why)
                 } else {

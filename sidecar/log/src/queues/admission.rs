@@ -80,8 +80,8 @@ impl Queue {
     /// Whether the group may have one more record. It gets a second ready job only while few are available: more would take records
     /// from the pool, and keep no worker busier.
     fn may_add_record(&self, group: TermHash) -> bool {
-        let has_spare_records =
-            self.jobs.leased() + self.jobs.available() < self.config.max_in_flight as usize;
+        let available = self.jobs.available() - self.jobs.passed_over().len();
+        let has_spare_records = self.jobs.leased() + available < self.config.max_in_flight as usize;
         self.jobs.has_room(group) && (has_spare_records || self.jobs.last_ready_turn(group).is_none())
     }
 

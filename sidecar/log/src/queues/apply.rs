@@ -54,9 +54,10 @@ impl Queues {
             (QueueAction::Claim { max, scan, worker, id }, Some(queue)) => {
                 queue.check_retained(context.min_reader_position)?;
                 queue.admit(&scan, log, limit);
+                let chosen = scan.choice.as_ref().and_then(|choice| queue.apply_choice(choice));
                 let leases = match used_id {
                     Some(id) => queue.repeat_leases(id, context.now),
-                    None => queue.lease(max, &worker, id, context.now, &mut self.last_token),
+                    None => queue.lease(max, chosen, &worker, id, context.now, &mut self.last_token),
                 };
                 if let Some(id) = id.filter(|_| !leases.is_empty()) {
                     self.used_claims.insert(id);
@@ -82,7 +83,13 @@ impl Queues {
             }
             (QueueAction::Settle(mut receipts, settlement), Some(queue)) => {
                 // The reply lists the receipts that were not valid.
-                receipts.retain(|receipt| !queue.settle(*receipt, &settlement, context.now));
+                receipts.retain(|receipt| {
+                    let is_settled = queue.settle(*receipt, &settlement, context.now);
+                    if is_settled {
+                        queue.record_time_of_death(receipt.index, context.now, context.format_level);
+                    }
+                    !is_settled
+                });
                 QueueReply::Settled(receipts)
             }
             (QueueAction::Requeue(indexes), Some(queue)) => {
@@ -191,9 +198,8 @@ impl Queues {
             if (&current.query, &current.order_by) != (&config.query, &config.order_by) {
                 return Err(ApplyError::QueueExists { name: name.into() });
             }
-            return Ok(
-                self.complete_config(name, QueueConfig { widening: current.widening.clone(), ..config })
-            );
+            let (widening, created) = (current.widening.clone(), current.created.clone());
+            return Ok(self.complete_config(name, QueueConfig { widening, created, ..config }));
         }
         let own = self.by_name.values().filter(|queue| queue.owner == context.owner()).count();
         if !context.admits(own + 1, self.by_name.len() - own, limits::QUEUES) {

@@ -1,5 +1,6 @@
 //! The operations on queues, and their bounds.
 
+use super::choice::Choice;
 use super::config::{LEASE_RULE, QueueConfig, require};
 use super::filter::{Cursor, Match, QueryVersion};
 use super::job::ClaimId;
@@ -49,6 +50,9 @@ pub struct Scan {
     /// The next jobs in the backlog of each of at most [`limits::SCAN_GROUPS`] groups.
     #[n(2)]
     pub groups: BTreeMap<TermHash, Segment>,
+    /// The jobs that the claim's worker knows; `None` if it takes any job.
+    #[n(3)]
+    pub choice: Option<Choice>,
 }
 
 /// What is done to jobs by their indexes.
@@ -359,10 +363,11 @@ impl Scan {
     pub fn new(queue: u64, after: Index, through: Index, matches: Vec<Match>) -> Scan {
         let main =
             Segment { after: Cursor::at(after), through: Cursor::at(through), checked: through, matches };
-        Scan { queue, main, groups: BTreeMap::new() }
+        Scan { queue, main, groups: BTreeMap::new(), choice: None }
     }
 
     fn validate(&self) -> Result<(), CommandError> {
+        self.choice.as_ref().map_or(Ok(()), Choice::validate)?;
         let is_valid = self.main.is_valid(limits::SCAN_MATCHES)
             && self.groups.len() <= limits::SCAN_GROUPS
             && self.groups.values().all(|segment| segment.is_valid(limits::SCAN_GROUP_MATCHES));
@@ -395,6 +400,7 @@ impl QueueOperation {
             QueueAction::Create { config, .. } | QueueAction::Update(QueueUpdate { config, .. }) => {
                 config.level()
             }
+            QueueAction::Claim { scan, .. } if scan.choice.is_some() => Settings::DECLARATIONS_LEVEL,
             QueueAction::Jobs { .. }
             | QueueAction::Delete
             | QueueAction::DeleteEmpty { .. }
@@ -414,6 +420,7 @@ impl QueueOperation {
             + match &self.action {
                 QueueAction::Create { config, .. } | QueueAction::Update(QueueUpdate { config, .. }) => {
                     let queries = config.widening.iter().map(|added| &added.query).chain([&config.query]);
+                    let queries = queries.chain(config.created.as_deref());
                     512 + config.dead_letter_type.len()
                         + queries.map(|query| query.size() + 5 * query.term_count()).sum::<usize>()
                 }
@@ -425,6 +432,7 @@ impl QueueOperation {
                     worker.len()
                         + MATCH_BYTES * (scan.main.matches.len() + in_groups)
                         + SEGMENT_BYTES * scan.groups.len()
+                        + scan.choice.as_ref().map_or(0, Choice::size)
                 }
                 QueueAction::Jobs { indexes, .. } => 10 + 9 * indexes.len(),
                 QueueAction::Settle(receipts, _) => limits::JOB_ERROR_BYTES + 20 * receipts.len(),

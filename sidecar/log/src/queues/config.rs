@@ -89,9 +89,18 @@ pub struct QueueConfig {
     /// The age at which a dead letter is removed; `None` keeps it.
     #[n(18)]
     pub dead_letter_ttl: Option<Duration>,
+    /// What creations have put into the query since an update last replaced it; `None` for nothing. See
+    /// [`QueueConfig::has_replaced`].
+    #[n(19)]
+    pub created: Option<Box<Query>>,
 }
 
 impl QueueConfig {
+    /// With the default backoff, a job is retried for about three hours.
+    const DEFAULT_MAX_ATTEMPTS: u32 = 30;
+    /// The default `max_attempts` of the queues that were created up to 0.5.0.
+    pub const FORMER_MAX_ATTEMPTS: u32 = 5;
+
     /// Returns the default configuration of a queue with this query.
     pub fn new(query: Query) -> QueueConfig {
         QueueConfig {
@@ -100,7 +109,7 @@ impl QueueConfig {
             max_per_group: 1,
             dead_letter_type: String::new(),
             lease: Duration::from_secs(30),
-            max_attempts: 5,
+            max_attempts: QueueConfig::DEFAULT_MAX_ATTEMPTS,
             backoff: Duration::from_secs(1),
             max_backoff: Duration::from_secs(600),
             max_in_flight: 1_000,
@@ -114,6 +123,7 @@ impl QueueConfig {
             grant_version: None,
             widening: None,
             dead_letter_ttl: None,
+            created: None,
         }
     }
 
@@ -155,7 +165,9 @@ impl QueueConfig {
 
     /// The format level that the log must have before a queue gets this configuration.
     pub(super) fn level(&self) -> u32 {
-        if self.dead_letter_ttl.is_some() {
+        if self.created.is_some() {
+            Settings::DECLARATIONS_LEVEL
+        } else if self.dead_letter_ttl.is_some() {
             Settings::DEAD_LETTER_TTL_LEVEL
         } else {
             Settings::MIN_FORMAT_LEVEL
@@ -166,6 +178,9 @@ impl QueueConfig {
         if let Some(added) = &self.widening {
             QueueConfig::new(added.query.clone()).validate()?;
             QueueConfig { query: self.widened_query(), widening: None, ..self.clone() }.validate()?;
+        }
+        if let Some(created) = &self.created {
+            QueueConfig::new(Query::clone(created)).validate()?;
         }
         self.query.check_shape()?;
         let is_quota = |quota: u32| (1..=limits::QUEUE_RECORDS).contains(&(quota as usize));

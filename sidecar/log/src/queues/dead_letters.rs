@@ -6,6 +6,7 @@ use super::job::{Job, JobState};
 use super::queue::Queue;
 use crate::arithmetic::log_time_after;
 use crate::query::TermHash;
+use crate::settings::Settings;
 use crate::types::Index;
 use crate::violation::{Violation, ensure};
 use alloc::collections::BTreeSet;
@@ -32,6 +33,20 @@ impl Queue {
         }
     }
 
+    /// Records the time in a job whose attempt has just ended, if that has made it a dead letter.
+    pub(super) fn record_time_of_death(&mut self, index: Index, now: Duration, format_level: u32) {
+        if format_level >= Settings::TIME_OF_DEATH_LEVEL
+            && let Some(dead_letter) = self.dead_letters.get_mut(&index)
+        {
+            dead_letter.died.get_or_insert(now);
+        }
+    }
+
+    /// The log time at which this dead letter expires, if the queue has a `dead_letter_ttl`.
+    pub fn expiry_of(&self, index: Index) -> Option<Duration> {
+        Some(log_time_after(*self.expiry.since.get(&index)?, self.config.dead_letter_ttl?))
+    }
+
     /// The group that waits behind this dead letter, if any.
     pub(super) fn group_blocked_by(&self, dead_letter: &Job) -> Option<TermHash> {
         if self.config.blocks_on_dead_letter { dead_letter.group } else { None }
@@ -53,7 +68,7 @@ impl Queue {
         if let Some(group) = self.group_blocked_by(&job) {
             self.jobs.unblock_from_dead_letter(group);
         }
-        Some(job)
+        Some(Job { died: None, ..job })
     }
 
     /// Forgets all dead letters. The caller has replaced the table of jobs, so no group waits for them.

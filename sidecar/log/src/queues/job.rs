@@ -12,6 +12,11 @@ use minicbor::{Decode, Encode};
 #[cbor(transparent)]
 pub struct ClaimId(#[n(0)] pub u64);
 
+/// Identifies the query that a worker has declared: its hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[cbor(transparent)]
+pub struct DeclarationId(#[n(0)] pub u64);
+
 /// What a job waits for. Times are in log time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(flat)]
@@ -76,6 +81,12 @@ pub struct Job {
     /// Whether it has come back from a worker unfinished.
     #[cbor(n(13), skip_if = "is_default")]
     pub(super) has_returned: bool,
+    /// The declaration of the first claim that has passed over the job, because its worker does not know such jobs.
+    #[n(14)]
+    pub passed_over_by: Option<DeclarationId>,
+    /// When it became a dead letter, if it is one and the log's format level recorded that.
+    #[n(15)]
+    pub died: Option<Duration>,
 }
 
 impl Job {
@@ -95,6 +106,8 @@ impl Job {
             error: String::new(),
             claim: None,
             has_returned: false,
+            passed_over_by: None,
+            died: None,
         }
     }
 

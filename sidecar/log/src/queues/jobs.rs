@@ -1,7 +1,7 @@
 //! The table of a queue's unfinished jobs, with the indexes that find the next available one and the next timeout.
 
 use super::filter::Backlog;
-use super::job::{ClaimId, Job, JobState};
+use super::job::{ClaimId, DeclarationId, Job, JobState};
 use crate::arithmetic::Minus;
 use crate::query::TermHash;
 use crate::state_machine::Receipt;
@@ -12,7 +12,7 @@ use core::time::Duration;
 use minicbor::{Decode, Encode};
 
 /// A job's turn and index, which give the order of leases.
-type Rank = (u64, Index);
+pub(super) type Rank = (u64, Index);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Group {
@@ -49,6 +49,8 @@ impl Group {
 /// The ready jobs that are in no group, and the next job of each group that may start one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Candidates {
+    /// Those that a claim has passed over, with its declaration. They are in none of the other sets.
+    passed_over: BTreeMap<Rank, DeclarationId>,
     /// Those that are no suspects, and the first suspect unless one is leased.
     available: BTreeSet<Rank>,
     /// Those of `available` that have returned from a worker, and are no suspects.
@@ -59,7 +61,9 @@ struct Candidates {
 
 impl Candidates {
     fn insert(&mut self, rank: Rank, job: &Job) {
-        if job.is_suspect {
+        if let Some(declaration) = job.passed_over_by {
+            self.passed_over.insert(rank, declaration);
+        } else if job.is_suspect {
             self.update_suspects(|all| _ = all.suspects.insert(rank));
         } else {
             self.available.insert(rank);
@@ -68,6 +72,7 @@ impl Candidates {
     }
 
     fn remove(&mut self, rank: Rank) {
+        self.passed_over.remove(&rank);
         self.available.remove(&rank);
         self.returned.remove(&rank);
         self.update_suspects(|all| _ = all.suspects.remove(&rank));
@@ -124,6 +129,8 @@ pub struct Jobs {
     by_claim: BTreeSet<(ClaimId, Index)>,
     #[cbor(skip)]
     leased: usize,
+    #[cbor(skip)]
+    leased_after_passing_over: usize,
 }
 
 impl Jobs {
@@ -138,18 +145,41 @@ impl Jobs {
 
     /// Number of jobs that their groups allow to be leased now.
     pub fn available(&self) -> usize {
-        self.candidates.available.len() + self.followers
+        self.candidates.available.len() + self.candidates.passed_over.len() + self.followers
     }
 
-    /// The job that a claim leases next.
+    /// The job that a claim leases next, if its worker knows all jobs.
     pub(super) fn next_available(&self) -> Option<Index> {
-        self.candidates.available.first().map(|(_, index)| *index)
+        let firsts = [self.candidates.available.first(), self.candidates.passed_over.keys().next()];
+        firsts.into_iter().flatten().min().map(|(_, index)| *index)
+    }
+
+    /// Whether this job can be leased now.
+    pub(super) fn is_available(&self, index: Index) -> bool {
+        let Some(rank) = self.records.get(&index).map(|job| (job.turn, index)) else { return false };
+        self.candidates.available.contains(&rank) || self.candidates.passed_over.contains_key(&rank)
+    }
+
+    /// The jobs that can be leased now and that a claim has passed over, each with that claim's declaration.
+    pub(super) fn passed_over(&self) -> &BTreeMap<Rank, DeclarationId> {
+        &self.candidates.passed_over
+    }
+
+    /// The other jobs that can be leased now, in the order of their turns.
+    pub(super) fn not_passed_over(&self) -> impl Iterator<Item = Rank> {
+        self.candidates.available.iter().copied()
+    }
+
+    /// Number of leased jobs that another claim has passed over.
+    pub(super) fn leased_after_passing_over(&self) -> usize {
+        self.leased_after_passing_over
     }
 
     /// Number of jobs that are leased, or next in their groups. A group's further ready jobs do not count: retries and requeues can
     /// bring many at once, which would keep other groups from getting records.
     ///
-    /// Nor do jobs that have returned. As many snoozing jobs as `max_in_flight` would otherwise stop the scan forever.
+    /// Nor do jobs that have returned or were passed over. As many snoozing or undeclared jobs as `max_in_flight` would otherwise
+    /// stop the scan forever.
     pub(super) fn active(&self) -> usize {
         let returned = self.candidates.returned.len();
         inject!(ReturnedJobsStopScan, returned = 0);
@@ -288,6 +318,7 @@ impl Jobs {
         self.by_claim.extend(job.claim.map(|claim| (claim, index)));
         self.deadlines.extend(job.due().map(|due| (due, index)));
         self.leased += usize::from(job.is_leased());
+        self.leased_after_passing_over += usize::from(job.is_leased() && job.passed_over_by.is_some());
         if job.is_suspect && job.is_leased() {
             self.candidates.update_suspects(|all| all.leased_suspects += 1);
         }
@@ -316,6 +347,7 @@ impl Jobs {
             self.deadlines.remove(&(due, index));
         }
         self.leased -= usize::from(job.is_leased());
+        self.leased_after_passing_over -= usize::from(job.is_leased() && job.passed_over_by.is_some());
         self.cancelled -= usize::from(job.is_cancelled);
         if let Some(claim) = job.claim {
             self.by_claim.remove(&(claim, index));

@@ -17,16 +17,19 @@
 //! | pending | a job without a record that the queue's cursor, or its backlog's, has yet to reach |
 //! | marker | an entry that *withdraws* pending jobs, so that scans leave them out: they were cancelled or expedited |
 //! | timer, expedited | a job with a due time; a timer that is to run before that time |
+//! | declaration | the query with which a worker's client has created the queue; its claims *pass over* all other jobs |
 //! | receipt | a job's index and the token of one lease, with which a worker settles the job |
 
 mod admission;
 mod apply;
 mod backfill;
+mod choice;
 mod claim_ids;
 mod command;
 mod config;
 mod control;
 mod dead_letters;
+mod declarations;
 mod exceptions;
 mod filter;
 mod finished_jobs;
@@ -43,13 +46,14 @@ mod resolve;
 mod withdrawals;
 
 pub use resolve::{
-    ClaimDemand, ClaimStep, DEAD_LETTER_HEADER, DeathScan, JobPage, JobSearch, Lookahead, Markers, Postings,
-    QueueProgress, TimerPage, TimerSearch, all_timers, skip_timers,
+    ClaimDemand, ClaimStep, DEAD_LETTER_HEADER, DeathScan, JobChooser, JobPage, JobSearch, Lookahead,
+    Markers, Postings, QueueProgress, TimerPage, TimerSearch, all_timers, skip_timers,
 };
 
 pub use crate::entry::JobPosition;
 pub use crate::state_machine::{Lease, QueueReply, Receipt};
 pub(crate) use admission::LogEnd;
+pub use choice::Choice;
 pub use claim_ids::ClaimStatus;
 pub use command::{
     Acknowledgement, Backfill, JobAction, QueueAction, QueueOperation, QueueUpdate, Scan, Seek, Segment,
@@ -59,7 +63,7 @@ pub use config::QueueConfig;
 pub use filter::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 pub use finished_jobs::FinishedJobs;
 pub use grant_version::{GrantFreshness, GrantVersion};
-pub use job::{ClaimId, Job, JobState};
+pub use job::{ClaimId, DeclarationId, Job, JobState};
 pub use jobs::Jobs;
 pub use outcomes::JobOutcome;
 pub use pool::RecordLimit;
@@ -203,8 +207,8 @@ impl Queues {
         }
     }
 
-    pub(crate) fn expire(&mut self, now: Duration) {
-        self.by_name.values_mut().for_each(|queue| queue.expire(now));
+    pub(crate) fn expire(&mut self, now: Duration, format_level: u32) {
+        self.by_name.values_mut().for_each(|queue| queue.expire(now, format_level));
     }
 
     /// Makes the leased jobs available again, without counting their attempts: no worker can settle them any more.

@@ -302,19 +302,25 @@ impl Queue {
         self.take_dead_letter(index).or_else(|| self.jobs.remove(index))
     }
 
-    /// Leases the next available jobs: at most `max`, and beyond the first at most [`limits::BATCH_BYTES`].
+    /// Leases the next available jobs: at most `max`, and beyond the first at most [`limits::BATCH_BYTES`]. If the claim has
+    /// `chosen` jobs, it takes only those, in that order.
     pub(super) fn lease(
         &mut self,
         max: u32,
+        chosen: Option<Vec<Index>>,
         worker: &str,
         claim: Option<ClaimId>,
         now: Duration,
         last_token: &mut u64,
     ) -> Vec<Lease> {
         let (mut leases, mut bytes) = (Vec::new(), 0);
+        let mut chosen = chosen.map(Vec::into_iter);
         while leases.len() < max as usize
             && self.free_leases() > 0
-            && let Some(index) = self.jobs.next_available()
+            && let Some(index) = match &mut chosen {
+                Some(chosen) => chosen.find(|index| self.jobs.is_available(*index)),
+                None => self.jobs.next_available(),
+            }
             && let Some(job) = self.jobs.remove(index)
         {
             bytes += job.bytes as usize;
@@ -360,7 +366,7 @@ impl Queue {
     }
 
     /// Ends the leases and delays, and removes the dead letters, that are due at log time `now`.
-    pub(super) fn expire(&mut self, now: Duration) {
+    pub(super) fn expire(&mut self, now: Duration, format_level: u32) {
         self.throttle.until.take_if(|until| *until <= now);
         self.expire_dead_letters(now);
         while let Some((deadline, index)) = self.jobs.next_deadline()
@@ -373,6 +379,7 @@ impl Queue {
             }
             if job.is_leased() {
                 self.expire_lease(index, job, deadline, now);
+                self.record_time_of_death(index, now, format_level);
             } else {
                 self.jobs.insert(index, Job { state: JobState::Ready, ..job });
             }

@@ -151,6 +151,8 @@ pub(crate) struct Context {
     /// Log time.
     pub(crate) now: Duration,
     pub(crate) limits: Limits,
+    /// See [`Settings::format_level`].
+    pub(crate) format_level: u32,
     /// See [`Manifest::min_reader_position`](crate::history::Manifest::min_reader_position).
     pub(crate) min_reader_position: Index,
     /// See [`Manifest::last_changed`](crate::history::Manifest::last_changed).
@@ -419,7 +421,7 @@ impl SystemState {
         self.advance_history();
         let now = self.log_time;
         inject!(LeaseByWallClock, now = Duration::from_micros(self.entry_time.0));
-        self.queues.expire(now);
+        self.queues.expire(now, self.settings.format_level);
         let first = self.last_index.next();
         let mut entries = Vec::with_capacity(commands.iter().map(Command::entry_count).sum());
         let (mut skipped, mut command_outcomes) = (Vec::new(), Vec::with_capacity(commands.len()));
@@ -448,6 +450,7 @@ impl SystemState {
             share,
             now: self.log_time,
             limits: self.settings.limits,
+            format_level: self.settings.format_level,
             min_reader_position: manifest.min_reader_position(),
             last_changed: manifest.last_changed,
             purging_through: self.history.purging_through(),

@@ -27,6 +27,11 @@ const READ: Shape = Shape { max_fields: ANY.max_fields, nested: &[(7, &QUERY), (
 const READ_BATCH: Shape = Shape { max_fields: 1_024, nested: &[(3, &READ)] };
 /// The creation of a queue, whose configuration begins with a query.
 const CREATE_QUEUE: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &CONDITION)] };
+/// A claim, with a query for each of its queues.
+const CLAIM: Shape = Shape {
+    max_fields: ANY.max_fields,
+    nested: &[(10, &Shape { max_fields: ENTRY_FIELDS, nested: &[(1, &ENTRY)] })],
+};
 /// An append call.
 const APPEND: Shape = Shape {
     max_fields: ANY.max_fields,
@@ -51,6 +56,7 @@ pub(super) fn request_shape(path: &str) -> &'static Shape {
         Some("Read" | "Subscribe") => &READ,
         Some("ReadStream") => &READ_BATCH,
         Some("CreateQueue" | "UpdateQueue") => &CREATE_QUEUE,
+        Some("Claim") => &CLAIM,
         Some("PutSchedule") => &PUT_SCHEDULE,
         Some("FollowMachine") => &FOLLOW_MACHINE,
         Some("UpdateMachine") => &UPDATE_MACHINE,

@@ -136,6 +136,7 @@ impl Builder<'_> {
             ("conditions" | "expiry", _) => self.variant % 4 == 2,
             ("ack", None) => self.variant >= VARIANTS / 2,
             ("table", _) if message.name() == "AppendRequest" => self.variant == 7,
+            ("queries" | "update_mask", _) => self.shape == Shape::Failing,
             ("weights", _) => !self.variant.is_multiple_of(2),
             ("indexes" | "all_dead", _) if message.name().ends_with("JobsRequest") => {
                 (field.name() == "all_dead") == (self.variant == 3)

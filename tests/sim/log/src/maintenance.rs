@@ -10,8 +10,10 @@ use synod_log::SystemState;
 use synod_log::backup::ArchiveHold;
 use synod_log::deletion::{DeletionScan, Tombstones};
 use synod_log::history::{HistoryFile, Local, LocalCopy, Manifest, Outcome, RemoteCheck, Step, Task, Worker};
+use synod_log::query::Query;
 use synod_log::queues::{
-    ClaimDemand, ClaimStep, DeathScan, Lookahead, QueueAction, QueueProgress, Scan, TimerSearch,
+    Choice, ClaimDemand, ClaimStep, DeathScan, JobChooser, Lookahead, Queue, QueueAction, QueueProgress,
+    Scan, TimerSearch,
 };
 use synod_log::schedules::{is_previous_job_unfinished, next_tick, tick_clock};
 use synod_log::value::{ArchiveOperation, ClockOperation, HistoryOperation, Operation};
@@ -136,6 +138,17 @@ pub fn claim_scan(
             ClaimStep::NoJob => return None,
         }
     }
+}
+
+/// Runs a member's reads for the claim of a worker that has declared only some of the queue's jobs.
+pub fn choose_jobs(log: &LogView<'_>, queue: &Queue, declared: &Query, scan: &Scan, max: usize) -> Choice {
+    let mut chooser = JobChooser::new(declared.clone());
+    let mut jobs = chooser.tracked_jobs(queue, max);
+    jobs.extend(JobChooser::scanned_jobs(scan, max));
+    for job in chooser.unread(&jobs) {
+        chooser.record(job, log.stored(job));
+    }
+    chooser.choose(&jobs)
 }
 
 /// The claims that move each queue over the entries that are no jobs, so that it does not hold them.

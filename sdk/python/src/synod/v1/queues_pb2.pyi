@@ -106,25 +106,27 @@ class CreateQueueResponse(_message.Message):
     def __init__(self, created: bool = ...) -> None: ...
 
 class UpdateQueueRequest(_message.Message):
-    __slots__ = ("name", "config", "paused", "after", "skip_expired")
+    __slots__ = ("name", "config", "paused", "after", "skip_expired", "update_mask")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFIG_FIELD_NUMBER: _ClassVar[int]
     PAUSED_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     SKIP_EXPIRED_FIELD_NUMBER: _ClassVar[int]
+    UPDATE_MASK_FIELD_NUMBER: _ClassVar[int]
     name: str
     config: QueueConfig
     paused: bool
     after: int
     skip_expired: bool
-    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., paused: bool = ..., after: _Optional[int] = ..., skip_expired: bool = ...) -> None: ...
+    update_mask: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., paused: bool = ..., after: _Optional[int] = ..., skip_expired: bool = ..., update_mask: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class UpdateQueueResponse(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
 class ClaimRequest(_message.Message):
-    __slots__ = ("queues", "max", "wait", "worker", "weights", "id", "cancel")
+    __slots__ = ("queues", "max", "wait", "worker", "weights", "id", "cancel", "queries")
     QUEUES_FIELD_NUMBER: _ClassVar[int]
     MAX_FIELD_NUMBER: _ClassVar[int]
     WAIT_FIELD_NUMBER: _ClassVar[int]
@@ -132,6 +134,7 @@ class ClaimRequest(_message.Message):
     WEIGHTS_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     CANCEL_FIELD_NUMBER: _ClassVar[int]
+    QUERIES_FIELD_NUMBER: _ClassVar[int]
     queues: _containers.RepeatedScalarFieldContainer[str]
     max: int
     wait: _duration_pb2.Duration
@@ -139,7 +142,8 @@ class ClaimRequest(_message.Message):
     weights: _containers.RepeatedScalarFieldContainer[int]
     id: str
     cancel: bool
-    def __init__(self, queues: _Optional[_Iterable[str]] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worker: _Optional[str] = ..., weights: _Optional[_Iterable[int]] = ..., id: _Optional[str] = ..., cancel: bool = ...) -> None: ...
+    queries: _containers.RepeatedCompositeFieldContainer[_log_pb2.Query]
+    def __init__(self, queues: _Optional[_Iterable[str]] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worker: _Optional[str] = ..., weights: _Optional[_Iterable[int]] = ..., id: _Optional[str] = ..., cancel: bool = ..., queries: _Optional[_Iterable[_Union[_log_pb2.Query, _Mapping]]] = ...) -> None: ...
 
 class ClaimResponse(_message.Message):
     __slots__ = ("jobs", "lease", "waited", "timeout", "queue", "id_used")
@@ -245,7 +249,7 @@ class ListQueuesResponse(_message.Message):
     def __init__(self, queues: _Optional[_Iterable[_Union[Queue, _Mapping]]] = ...) -> None: ...
 
 class Queue(_message.Message):
-    __slots__ = ("name", "config", "backlog", "leased", "dead_letters", "acknowledged", "scanned", "oldest_index", "oldest_time", "stalled", "paused", "scheduled", "cancelled", "retrying", "estimated", "outcomes_from", "records", "record_limit", "expired_dead_letters")
+    __slots__ = ("name", "config", "backlog", "leased", "dead_letters", "acknowledged", "scanned", "oldest_index", "oldest_time", "stalled", "paused", "scheduled", "cancelled", "retrying", "estimated", "outcomes_from", "records", "record_limit", "expired_dead_letters", "undeclared_jobs", "undeclared_type")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CONFIG_FIELD_NUMBER: _ClassVar[int]
     BACKLOG_FIELD_NUMBER: _ClassVar[int]
@@ -265,6 +269,8 @@ class Queue(_message.Message):
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     RECORD_LIMIT_FIELD_NUMBER: _ClassVar[int]
     EXPIRED_DEAD_LETTERS_FIELD_NUMBER: _ClassVar[int]
+    UNDECLARED_JOBS_FIELD_NUMBER: _ClassVar[int]
+    UNDECLARED_TYPE_FIELD_NUMBER: _ClassVar[int]
     name: str
     config: QueueConfig
     backlog: int
@@ -284,7 +290,9 @@ class Queue(_message.Message):
     records: int
     record_limit: int
     expired_dead_letters: int
-    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: bool = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ..., retrying: _Optional[int] = ..., estimated: bool = ..., outcomes_from: _Optional[int] = ..., records: _Optional[int] = ..., record_limit: _Optional[int] = ..., expired_dead_letters: _Optional[int] = ...) -> None: ...
+    undeclared_jobs: int
+    undeclared_type: str
+    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: bool = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ..., retrying: _Optional[int] = ..., estimated: bool = ..., outcomes_from: _Optional[int] = ..., records: _Optional[int] = ..., record_limit: _Optional[int] = ..., expired_dead_letters: _Optional[int] = ..., undeclared_jobs: _Optional[int] = ..., undeclared_type: _Optional[str] = ...) -> None: ...
 
 class DeleteQueueRequest(_message.Message):
     __slots__ = ("name", "if_empty")

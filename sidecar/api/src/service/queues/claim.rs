@@ -1,5 +1,6 @@
 //! Claims: the waiting and the I/O around the resolver's [`Lookahead`], which decides what a claim proposes.
 
+use super::declarations::{self, Scope, SharedChooser};
 use super::jobs::JobReader;
 use super::status::QueueState;
 use super::{config, operation, priorities, unknown_queue};
@@ -13,9 +14,10 @@ use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
+use synod_log::query::Query;
 use synod_log::queues::{
-    ClaimDemand, ClaimId, ClaimStatus, ClaimStep, JobAction, JobFilter, Lease, Lookahead, QueueAction,
-    QueueReply, Receipt, Scan, Settlement,
+    Choice, ClaimDemand, ClaimId, ClaimStatus, ClaimStep, DeclarationId, JobAction, JobFilter, Lease,
+    Lookahead, QueueAction, QueueProgress, QueueReply, Receipt, Scan, Settlement,
 };
 use synod_log::{ClusterId, Index, limits};
 use synod_member::failure::{self, Result, ensure_active, ensure_writable};
@@ -35,13 +37,24 @@ const IDLE_DELAY: Duration = Duration::from_millis(1);
 /// After this time, any write wakes a waiting claim. So it learns of rare changes outside its queue, such as free records in the pool.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The dispatchers of the queues from which jobs were claimed through this member, by log and queue id.
+/// The dispatchers of the queues from which jobs were claimed through this member.
 #[derive(Default)]
-pub(in crate::service) struct Dispatchers(Mutex<HashMap<(ClusterId, u64), Arc<Dispatcher>>>);
+pub(in crate::service) struct Dispatchers(Mutex<HashMap<DispatcherKey, Arc<Dispatcher>>>);
 
-/// What the claims on one queue share at one member.
+/// Claims share a dispatcher if they can take each other's jobs. Otherwise one would wait in line behind a claim that leaves its job.
+#[derive(PartialEq, Eq, Hash)]
+struct DispatcherKey {
+    log: ClusterId,
+    queue: u64,
+    /// The id of the workers' declaration, if they know only some of the jobs.
+    declaration: Option<u64>,
+}
+
+/// What the claims for the same jobs of one queue share at one member.
 #[derive(Default)]
 struct Dispatcher {
+    /// Set if their workers know only some of the queue's jobs.
+    chooser: Option<SharedChooser>,
     /// With the filter by which it has found its jobs.
     lookahead: tokio::sync::Mutex<(Lookahead, Option<Arc<JobFilter>>)>,
     /// Held by the waiting claim that is first in line; only that one watches the log.
@@ -60,13 +73,19 @@ impl Drop for Demand {
 }
 
 impl Dispatchers {
-    fn get(&self, log: ClusterId, queue: u64) -> Arc<Dispatcher> {
+    fn get(&self, log: ClusterId, queue: u64, scope: Scope<'_>) -> Arc<Dispatcher> {
+        let part = match scope {
+            Scope::Part(declaration) => Some(declaration),
+            Scope::Undeclared | Scope::Whole => None,
+        };
+        let key = DispatcherKey { log, queue, declaration: part.map(|query| DeclarationId::of(query).0) };
         let mut all = self.0.lock();
         // Those of deleted queues are dropped here, along with the other unused ones.
         if all.len() >= 2 * limits::QUEUES {
             all.retain(|_, dispatcher| Arc::strong_count(dispatcher) > 1);
         }
-        all.entry((log, queue)).or_default().clone()
+        let new = || Dispatcher { chooser: part.cloned().map(SharedChooser::new), ..Dispatcher::default() };
+        all.entry(key).or_insert_with(|| Arc::new(new())).clone()
     }
 }
 
@@ -79,6 +98,8 @@ struct Claim<'a> {
     context: &'a RequestContext,
     /// All of the request's queues.
     names: &'a [String],
+    /// The queries that the worker has declared, by the name of the queue.
+    declarations: &'a HashMap<String, Query>,
     name: &'a str,
     max: u32,
     worker: String,
@@ -100,6 +121,14 @@ enum Step {
 }
 
 impl Claim<'_> {
+    fn scope(&self, state: &QueueState) -> Scope<'_> {
+        Scope::new(self.declarations.get(self.name), state)
+    }
+
+    fn dispatcher(&self, service: &Service, state: &QueueState) -> Arc<Dispatcher> {
+        service.dispatchers.get(self.log, state.progress.id, self.scope(state))
+    }
+
     async fn run(&mut self, service: &Service) -> Result<ClaimResponse> {
         loop {
             let Some((state, status)) = self.read().await? else {
@@ -121,8 +150,7 @@ impl Claim<'_> {
                     .await?;
                 continue;
             }
-            let (dispatcher, lease) =
-                (service.dispatchers.get(self.log, state.progress.id), state.config.first_lease());
+            let (dispatcher, lease) = (self.dispatcher(service, &state), state.config.first_lease());
             let (step, _demand) = match status {
                 ClaimStatus::Unused => self.wait_for_jobs(&dispatcher, state.clone()).await?,
                 // Apply returns the same leases, so there is nothing to search for.
@@ -241,7 +269,7 @@ impl Claim<'_> {
     async fn wait_for_change(mut self, service: &Service) -> Result<Option<Demand>> {
         let state = QueueState::read(self.shared, &self.handle, self.name).await?;
         let Some(state) = state.filter(QueueState::may_scan) else { return Ok(None) };
-        let dispatcher = service.dispatchers.get(self.log, state.progress.id);
+        let dispatcher = self.dispatcher(service, &state);
         Ok(self.wait_for_jobs(&dispatcher, state).await?.1)
     }
 
@@ -336,6 +364,31 @@ impl Claim<'_> {
             // A change of the grant also concerns the entries that were examined already.
             (*lookahead, *filter) = (Lookahead::default(), Some(progress.filter.clone()));
         }
+        let reader = state.reader(&self.handle, self.context.deadline);
+        let Some(chooser) = &dispatcher.chooser else {
+            let choice =
+                matches!(self.scope(state), Scope::Whole).then_some(Choice::Any { revision: state.revision });
+            let scan = self.scan(lookahead, reader, progress, reserved).await?;
+            return Ok(scan.map(|scan| Scan { choice, ..scan }));
+        };
+        let wanted = self.max as usize + reserved();
+        let tracked = Box::pin(chooser.tracked_jobs(reader, self.name, wanted)).await?;
+        // The jobs that this worker has passed over must not make it propose claims.
+        let mut progress = progress.clone();
+        progress.available = tracked.len();
+        let Some(scan) = self.scan(lookahead, reader, &progress, reserved).await? else { return Ok(None) };
+        let choice = Box::pin(chooser.choose(reader, tracked, &scan, wanted)).await?;
+        Ok(Some(Scan { choice: Some(choice), ..scan }))
+    }
+
+    /// Runs the searches of [`Claim::resolve`].
+    async fn scan(
+        &self,
+        lookahead: &mut Lookahead,
+        reader: JobReader<'_>,
+        progress: &QueueProgress,
+        mut reserved: impl FnMut() -> usize,
+    ) -> Result<Option<Scan>> {
         let deadline = self.context.deadline;
         let mut has_searched = false;
         loop {
@@ -352,7 +405,6 @@ impl Claim<'_> {
                 )
                 .into());
             }
-            let reader = state.reader(&self.handle, deadline);
             lookahead.record(progress, search, reader.page(search, search.limit()).await?);
             has_searched = true;
         }
@@ -457,6 +509,7 @@ impl Claim<'_> {
 /// Whether neither the queue nor the categories of its grant differ between two states.
 fn has_same_jobs(one: &QueueState, other: &QueueState) -> bool {
     one.revision == other.revision
+        && one.format_level == other.format_level
         && one.is_suspended == other.is_suspended
         && one.progress.filter == other.progress.filter
 }
@@ -496,9 +549,9 @@ impl Service {
     pub(crate) async fn claim(
         &self,
         context: &RequestContext,
-        ClaimRequest { queues, weights, max, wait, worker, id, cancel }: ClaimRequest,
+        ClaimRequest { queues, weights, max, wait, worker, id, cancel, queries }: ClaimRequest,
     ) -> Result<ClaimResponse> {
-        let names = priorities::order(queues, weights, || RandomState::new().hash_one(()))?;
+        let names = priorities::order(queues.clone(), weights, || RandomState::new().hash_one(()))?;
         names.iter().try_for_each(|name| context.check_queue_and_read(name))?;
         let id = claim_id(context, &id)?;
         if cancel {
@@ -506,6 +559,7 @@ impl Service {
             self.cancel_claim(context, &names, id).await?;
             return Ok(ClaimResponse { id_used: true, ..ClaimResponse::default() });
         }
+        let declarations = declarations::from_proto(context, &queues, queries)?;
         let wait = config::duration("wait", wait)?.unwrap_or_default();
         if max as usize > limits::JOBS_PER_REQUEST || wait > MAX_WAIT {
             return Err(failure::invalid(
@@ -539,6 +593,7 @@ impl Service {
             worker,
             id,
             names: &names,
+            declarations: &declarations,
             wait_until,
             is_current: false,
         };

@@ -36,6 +36,43 @@ fn millirate(rate: f64) -> Result<u32> {
     }
 }
 
+/// Gives the fields in an update's mask their defaults, so that they do not keep their values if the update leaves them unset or zero.
+pub(super) fn reset(
+    mut config: QueueConfig,
+    mask: &[String],
+    wanted: &v1::QueueConfig,
+) -> Result<QueueConfig> {
+    let default = QueueConfig::new(config.query.clone());
+    for field in mask {
+        // JSON spells the names in camel case.
+        match field.replace('_', "").to_ascii_lowercase().as_str() {
+            "query" | "allentries" if wanted.query.is_none() => return Err(failure::invalid(NO_FILTER)),
+            "query" | "allentries" => {}
+            "lease" => config.lease = default.lease,
+            "maxattempts" => config.max_attempts = default.max_attempts,
+            "backoff" => config.backoff = default.backoff,
+            "maxbackoff" => config.max_backoff = default.max_backoff,
+            "orderby" => config.order_by.clear(),
+            "maxinflight" => config.max_in_flight = default.max_in_flight,
+            "maxdeadletters" => config.max_dead_letters = default.max_dead_letters,
+            "timeout" => config.timeout = default.timeout,
+            "maxleased" => config.max_leased = default.max_leased,
+            "rate" => config.millirate = default.millirate,
+            "ondeadletter" => config.blocks_on_dead_letter = default.blocks_on_dead_letter,
+            "runredacted" => config.runs_redacted = default.runs_redacted,
+            "maxpergroup" => config.max_per_group = default.max_per_group,
+            "deadlettertype" => config.dead_letter_type.clear(),
+            "deadletterttl" => config.dead_letter_ttl = default.dead_letter_ttl,
+            _ => {
+                return Err(failure::invalid(format!(
+                    "`update_mask` has {field:.64}, which is no field of `config`: give names such as order_by"
+                )));
+            }
+        }
+    }
+    Ok(config)
+}
+
 /// The requested configuration; an unset or zero field has its value in `default`. The core checks the bounds.
 pub(in crate::service) fn from_proto(wanted: v1::QueueConfig, default: QueueConfig) -> Result<QueueConfig> {
     let span = |field, wire, default: Duration| -> Result<Duration> {
@@ -67,6 +104,7 @@ pub(in crate::service) fn from_proto(wanted: v1::QueueConfig, default: QueueConf
         needs_grant: default.needs_grant,
         grant_version: default.grant_version,
         widening: default.widening,
+        created: default.created,
         dead_letter_ttl: match duration("dead_letter_ttl", wanted.dead_letter_ttl)? {
             None => default.dead_letter_ttl,
             Some(Duration::ZERO) => None,

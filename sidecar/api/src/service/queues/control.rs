@@ -104,7 +104,7 @@ impl Service {
     pub(crate) async fn update_queue(
         &self,
         context: &RequestContext,
-        UpdateQueueRequest { name, config, paused, after, skip_expired }: UpdateQueueRequest,
+        UpdateQueueRequest { name, config, paused, after, skip_expired, update_mask }: UpdateQueueRequest,
     ) -> Result<UpdateQueueResponse> {
         let wanted = context.check_config(&name, config)?;
         if after.is_some() && skip_expired {
@@ -117,9 +117,13 @@ impl Service {
         loop {
             let state =
                 self.current_queue(&name, context.deadline).await?.ok_or_else(|| unknown_queue(&name))?;
-            let mut config = config::from_proto(wanted.clone(), state.config.clone())?;
+            let base = config::reset(state.config.clone(), &update_mask, &wanted)?;
+            let mut config = config::from_proto(wanted.clone(), base)?;
             if config.query != state.config.query && Box::pin(self.merge_queries(context, &state)).await? {
                 continue;
+            }
+            if config.query != state.config.query {
+                config.created = None;
             }
             if config.query != state.config.query || after.is_some() {
                 // The request says again which entries are jobs.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use synod_log::history::Range;
 use synod_log::query::Query;
 use synod_log::queues::{FinishedJobs, QueryVersion, QueueAction, QueueConfig, QueueReply};
-use synod_log::{ApplyError, Index, SystemState, limits};
+use synod_log::{ApplyError, Index, Settings, SystemState, limits};
 use synod_member::failure::{self, Result};
 use synod_proto::v1::{self, CreateQueueRequest, CreateQueueResponse, Failure, Reason, Resource};
 use tokio::time::Instant;
@@ -23,7 +23,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// The queries that a widening needs besides those of its result: for a page of the backfill, and for the end of the log.
 const TRANSIENT_QUERIES: usize = 2;
 
-/// Whether somebody has decided that a new queue without `after` may run all entries of the log.
+/// Whether somebody has decided that a new queue without `after` may run all entries of the log. That person has also chosen the
+/// query for all workers, as with an update.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Start {
     Unreviewed,
@@ -84,7 +85,9 @@ impl Service {
                     Ok(false) | Err(_) => continue,
                 }
             }
+            let is_declared = start == Start::Unreviewed && self.records_declarations();
             let defaults = QueueConfig {
+                created: is_declared.then(|| Box::new(query.clone())),
                 needs_grant: context.narrowed(&query).is_some(),
                 ..QueueConfig::new(query.clone())
             };
@@ -101,6 +104,12 @@ impl Service {
                 reply => return Ok(CreateQueueResponse { created: reply? == QueueReply::Created(true) }),
             }
         }
+    }
+
+    /// Whether the log can record which part of a query the creations have added.
+    fn records_declarations(&self) -> bool {
+        let settings = self.shared.handle().summary().settings;
+        settings.is_some_and(|settings| settings.format_level >= Settings::DECLARATIONS_LEVEL)
     }
 
     /// Fails if a new queue matches an entry up to the last acknowledged job of another queue that matches it too.
@@ -186,6 +195,9 @@ impl Service {
         }
         let after = self.start_of_widening(context, state, &added, after).await?;
         self.check_room_for_widening(context, state, &added, after).await?;
+        if self.records_declarations() {
+            config.note_created(&added);
+        }
         // The intent comes first, so that the leader can finish what this request begins.
         config.widening = Some(Box::new(QueryVersion { after, query: added }));
         if !self.try_update(context, state, config, None, None).await? {

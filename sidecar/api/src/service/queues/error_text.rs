@@ -5,8 +5,15 @@ use synod_log::limits::JOB_ERROR_BYTES;
 /// Replaces the lines that are left out.
 const GAP: &str = "\n…\n";
 
-fn prefix(text: &str, bytes: usize) -> &str {
-    &text[..text.floor_char_boundary(bytes)]
+/// Replaces the end of a line that is cut.
+const CUT: &str = "…";
+
+/// As much of the text as fits into `bytes`, with a mark if that is not all of it.
+fn prefix(text: &str, bytes: usize) -> String {
+    if text.len() <= bytes {
+        return text.to_owned();
+    }
+    format!("{}{CUT}", &text[..text.floor_char_boundary(bytes.saturating_sub(CUT.len()))])
 }
 
 /// Cuts an error to [`JOB_ERROR_BYTES`].
@@ -21,12 +28,12 @@ pub(super) fn shorten(error: &str) -> String {
     let mut lines = error.lines();
     let (first, last) = match (lines.next(), lines.next_back()) {
         (Some(first), Some(last)) if error.len() > JOB_ERROR_BYTES => (first, last),
-        _ => return prefix(error, JOB_ERROR_BYTES).to_owned(),
+        _ => return prefix(error, JOB_ERROR_BYTES),
     };
     // Each of the two gets half of the room, and whatever the other does not need.
     let room = JOB_ERROR_BYTES - GAP.len();
     let first = prefix(first, room - last.len().min(room / 2));
-    let mut end = prefix(last, room - first.len()).to_owned();
+    let mut end = prefix(last, room - first.len());
     for line in lines.rev() {
         if first.len() + line.len() + "\n".len() + end.len() > room {
             break;
@@ -48,8 +55,8 @@ mod tests {
     }
 
     #[test]
-    fn long_lines_keep_their_beginnings() {
-        assert_eq!(shorten(&"€".repeat(100)), "€".repeat(85));
+    fn long_lines_keep_their_beginnings_and_a_mark() {
+        assert_eq!(shorten(&"€".repeat(100)), "€".repeat(84) + "…");
         for (first, last) in [(0, 100), (100, 0), (100, 100), (42, 42)] {
             let kept = shorten(&format!("first{}\n\nlast{}", "€".repeat(first), "€".repeat(last)));
             assert!(kept.starts_with("first") && kept.contains("\nlast"), "{kept}");

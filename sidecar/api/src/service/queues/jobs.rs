@@ -242,6 +242,25 @@ impl<'a> JobReader<'a> {
         Ok(entries.pop().map(|(_, logged)| logged.entry))
     }
 
+    /// Calls `visit` with the entry at each of these ascending indexes, or with `None` if it is gone. Only one page is in memory.
+    pub(super) async fn visit(
+        self,
+        mut indexes: &[Index],
+        mut visit: impl FnMut(Index, Option<&synod_log::value::Entry>),
+    ) -> Result<()> {
+        let Some(last) = indexes.last() else { return Ok(()) };
+        self.handle.applied(*last, self.deadline).await?;
+        while !indexes.is_empty() {
+            let (page, examined) = self.read_some(indexes, Purpose::Scan).await?;
+            let page = BTreeMap::from_iter(page);
+            for index in &indexes[..examined] {
+                visit(*index, page.get(index).map(|logged| &logged.entry));
+            }
+            indexes = &indexes[examined..];
+        }
+        Ok(())
+    }
+
     async fn read_entries(self, indexes: &[Index]) -> Result<Vec<(Index, LogEntry)>> {
         let Some(last) = indexes.last() else { return Ok(Vec::new()) };
         self.handle.applied(*last, self.deadline).await?;

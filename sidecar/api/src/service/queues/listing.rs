@@ -57,10 +57,10 @@ impl JobSelection {
             let selected = tracked
                 .filter(|(_, job, state)| !job.is_cancelled && self.accepts(*state))
                 .take(self.limit + 1);
-            jobs.extend(
-                selected
-                    .map(|(index, job, state)| (index, (job.bytes, tracked_job_info(job, state, system)))),
-            );
+            for (index, job, state) in selected {
+                let next = job.due().or_else(|| queue.expiry_of(index));
+                jobs.insert(index, (job.bytes, tracked_job_info(job, state, next, system)));
+            }
         }
         let pending = found.iter().filter(|job| queue.is_pending(job) && queue.record(job.index).is_none());
         for job in pending.chain(queue.expedited.values().map(|timer| &timer.job)) {
@@ -90,7 +90,13 @@ fn job_state(queue: &Queue, index: Index, job: &queues::Job) -> JobState {
     }
 }
 
-fn tracked_job_info(job: &queues::Job, state: JobState, system: &SystemState) -> JobInfo {
+/// `next` is the log time at which its state ends.
+fn tracked_job_info(
+    job: &queues::Job,
+    state: JobState,
+    next: Option<Duration>,
+    system: &SystemState,
+) -> JobInfo {
     let wall = |at: Duration| {
         synod_proto::timestamp(
             (clock::wall_time().0 + due::micros(at)).saturating_sub(due::micros(system.log_time())),
@@ -102,8 +108,8 @@ fn tracked_job_info(job: &queues::Job, state: JobState, system: &SystemState) ->
         attempts: job.attempts,
         error: job.error.clone(),
         worker: job.worker.clone(),
-        start_time: (state == JobState::Leased).then(|| wall(job.started)),
-        next_time: job.due().map(wall),
+        start_time: (state == JobState::Leased).then_some(job.started).or(job.died).map(wall),
+        next_time: next.map(wall),
     }
 }
 

@@ -8,6 +8,7 @@ mod control;
 mod count;
 mod create;
 mod deaths;
+mod declarations;
 mod error_text;
 mod jobs;
 mod listing;

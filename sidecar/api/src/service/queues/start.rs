@@ -120,8 +120,8 @@ impl Service {
             if start.replaces_source && !start.confirmed && !self.is_exact(context, &candidate).await? {
                 Err(failure::invalid("the workers of the former queue have taken jobs meanwhile; retrying"))
             } else {
-                self.create_queue(context, CreateQueueRequest { after: Some(candidate.after.0), ..request })
-                    .await
+                let request = CreateQueueRequest { after: Some(candidate.after.0), ..request };
+                self.ensure_queue(context, request, Start::Reviewed).await
             };
         // After any other failure the new queue may exist, and both would run the jobs.
         let is_rejected = created.as_ref().is_err_and(|failure| {

@@ -55,6 +55,10 @@ pub(super) struct QueueState {
     cancelled: u64,
     pub(super) is_paused: bool,
     pub(super) revision: u64,
+    /// See [`Queue::undeclared_jobs`].
+    undeclared: Option<(Index, usize)>,
+    /// The log's format level.
+    pub(super) format_level: u32,
 }
 
 /// The filter within these categories; `None` if nothing can match then.
@@ -107,6 +111,8 @@ impl QueueState {
             cancelled: queue.cancelled,
             is_paused: queue.is_paused,
             revision: queue.revision,
+            undeclared: queue.undeclared_jobs(),
+            format_level: system.settings().format_level,
         }
     }
 
@@ -237,6 +243,7 @@ impl QueueState {
         };
         let oldest = self.oldest.or(due.sample.first().copied());
         let time = self.time_of(&handle, oldest, deadline).await;
+        let undeclared_type = self.undeclared_type(&handle, deadline).await;
         let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
         Ok(v1::Queue {
             name: self.name.clone(),
@@ -257,11 +264,33 @@ impl QueueState {
             scanned: self.progress.scanned.index.0,
             oldest_index: oldest.unwrap_or_default().0,
             oldest_time: time,
-            stalled: self.explain_stall(shared).unwrap_or_default(),
+            stalled: self
+                .explain_stall(shared)
+                .or_else(|| self.explain_undeclared(&undeclared_type))
+                .unwrap_or_default(),
+            undeclared_jobs: count(self.undeclared.map_or(0, |(_, jobs)| jobs)),
+            undeclared_type,
             paused: self.is_paused,
             scheduled: scheduled.count,
             cancelled: self.cancelled,
         })
+    }
+
+    /// The type of the first job that waits for a worker which has declared it. A status must not wait for object storage.
+    async fn undeclared_type(&self, handle: &Handle, deadline: Instant) -> String {
+        let local = self.undeclared.filter(|(first, _)| ReadView::new(handle).evicted_file(*first).is_none());
+        let Some((first, _)) = local else { return String::new() };
+        self.read_job(handle, first, deadline).await.map(|entry| entry.r#type).unwrap_or_default()
+    }
+
+    fn explain_undeclared(&self, event_type: &str) -> Option<String> {
+        let (first, count) = self.undeclared?;
+        let of_type =
+            if event_type.is_empty() { String::new() } else { format!(" of the type {event_type:?}") };
+        Some(format!(
+            "no worker has declared {count} of its jobs, such as entry {first}{of_type}: start a worker that creates the \
+             queue with a query for them, or cancel them, which drops their work"
+        ))
     }
 
     fn explain_stall(&self, shared: &Shared) -> Option<String> {

@@ -29,6 +29,8 @@ const GROUP_PAGE: usize = limits::SCAN_GROUP_MATCHES;
 pub struct QueueProgress {
     /// See [`Queue::id`].
     pub id: u64,
+    /// See [`Queue::revision`].
+    pub revision: u64,
     /// See [`Queue::scan_epoch`].
     pub scan_epoch: u64,
     /// See [`Queue::last_seek`].
@@ -76,6 +78,7 @@ impl QueueProgress {
         let last_markers = state.queues().all().values().map(|queue| queue.last_marker);
         QueueProgress {
             id: queue.id,
+            revision: queue.revision,
             scan_epoch: queue.scan_epoch,
             last_seek: queue.last_seek,
             group_matches: GROUP_PAGE.min(queue.config.max_per_group as usize),
@@ -322,7 +325,7 @@ impl Lookahead {
         if main.matches.len() < MAIN_PAGE {
             return ClaimStep::NoJob;
         }
-        ClaimStep::Propose(Scan { queue: queue.scan_epoch, main, groups: BTreeMap::new() })
+        ClaimStep::Propose(Scan { queue: queue.scan_epoch, main, groups: BTreeMap::new(), choice: None })
     }
 
     /// Decides the next step of a claim. `has_searched` says whether it has read a page since it read `queue`.
@@ -366,7 +369,7 @@ impl Lookahead {
                 groups.insert(*group, buffer.segment(backlog.through, queue.group_matches));
             }
         }
-        ClaimStep::Propose(Scan { queue: queue.scan_epoch, main, groups })
+        ClaimStep::Propose(Scan { queue: queue.scan_epoch, main, groups, choice: None })
     }
 
     /// The search that brings [`Lookahead::empty_scan`] closer to the queue's next jobs; `None` once it ends before them.
@@ -377,7 +380,12 @@ impl Lookahead {
 
     /// The scan that moves the queue's cursor over what is known to have no job.
     pub fn empty_scan(&self, queue: &QueueProgress) -> Scan {
-        Scan { queue: queue.scan_epoch, main: self.main.segment(queue.end, 0), groups: BTreeMap::new() }
+        Scan {
+            queue: queue.scan_epoch,
+            main: self.main.segment(queue.end, 0),
+            groups: BTreeMap::new(),
+            choice: None,
+        }
     }
 
     /// Takes the page for the last search. No claim may be resolved between the two.

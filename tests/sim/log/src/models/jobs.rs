@@ -218,6 +218,10 @@ impl JobModel {
                 }
             }
             (QueueAction::Claim { .. }, QueueReply::Claimed(leases, _)) => {
+                // The workload's copies of a claim declare nothing, and one may have leased the jobs of this id first.
+                let is_new = |lease: &Lease| !has_receipt(step.before, name, lease.receipt);
+                let new_leases = Vec::from_iter(leases.iter().copied().filter(is_new));
+                self.queue(name)?.check_declared(intent, &new_leases, log)?;
                 self.queue(name)?.claim(name, leases, step, log)?
             }
             (QueueAction::CancelClaim(_), _) => self.end_released_leases(step),
@@ -461,6 +465,21 @@ impl QueueModel {
         self.running.retain(|receipt, _| receipt.index != index);
         self.undefined.insert(index);
         self.outcomes.remove(&index);
+    }
+
+    /// A member cancels a leased job whose entry is gone, so no worker gets that.
+    fn check_declared(&self, intent: &Intent, leases: &[Lease], log: &RemovalModel) -> Result<(), Violation> {
+        let Some(declared) = &intent.declared else { return Ok(()) };
+        for index in leases.iter().map(|lease| lease.receipt.index) {
+            let record = log.record(index);
+            let is_gone = record.stored.is_none() || self.undefined.contains(&index);
+            ensure!(
+                is_gone || declared.matches(&record.original),
+                "a worker gets only the jobs that it has declared",
+                "{record:?} for {declared:?}"
+            );
+        }
+        Ok(())
     }
 
     fn claim(

@@ -25,6 +25,8 @@ pub(crate) struct Intent {
     pub(crate) queue: Option<u64>,
     /// Those jobs, if the leader cancels them after a deletion.
     pub(crate) deleted_jobs: Vec<Index>,
+    /// The jobs that the worker of a claim knows, if it has declared any.
+    pub(crate) declared: Option<synod_log::query::Query>,
 }
 
 /// A chosen command with its outcome.

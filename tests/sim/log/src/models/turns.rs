@@ -5,7 +5,7 @@ use super::transition::{Transition, has_receipt};
 use crate::violation::{Violation, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::query::TermHash;
-use synod_log::queues::{JobState, Queue, QueueReply};
+use synod_log::queues::{Choice, JobState, Queue, QueueAction, QueueReply};
 use synod_log::value::Operation;
 use synod_log::{Index, Reply};
 
@@ -21,6 +21,12 @@ pub(super) struct TurnModel {
 /// A job without a group is a group of its own.
 fn group_of(queue: &Queue, index: Index) -> TermHash {
     queue.record(index).and_then(|job| job.group).unwrap_or(TermHash(index.0))
+}
+
+/// Whether the job is its group's only record, and so the one that the group would start next.
+fn is_next_of(queue: &Queue, index: Index, group: TermHash) -> bool {
+    let of_group = queue.jobs.records().keys().filter(|other| group_of(queue, **other) == group);
+    of_group.eq([&index])
 }
 
 /// The groups that wait for nothing but a claim.
@@ -47,6 +53,12 @@ impl TurnModel {
         waiting.retain(|group| !leased.contains(group));
         let overtakes = self.overtakes.entry(after.generation()).or_default();
         overtakes.retain(|group, _| waiting.contains(group));
+        // A worker that knows only some jobs must overtake the others.
+        if let QueueAction::Claim { scan, .. } = &operation.action
+            && let Some(Choice::Among { known, .. }) = &scan.choice
+        {
+            waiting.retain(|group| known.iter().any(|index| is_next_of(before, *index, *group)));
+        }
         for group in waiting {
             for other in &leased {
                 let count = overtakes.entry(group).or_default().entry(*other).or_default();

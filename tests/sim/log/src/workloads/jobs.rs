@@ -2,19 +2,19 @@
 
 use super::client::{Client, GROUP, Request, Requests, append_of};
 use crate::clocks::SPANS;
-use crate::maintenance::death_reports;
+use crate::maintenance::{choose_jobs, death_reports};
 use crate::models::Intent;
 use crate::random::Random;
 use crate::resolver::{find_job, job_page, on_queue};
 use std::time::Duration;
 use synod_log::query::{Query, QueryItem};
 use synod_log::queues::{
-    Acknowledgement, ClaimDemand, ClaimId, ClaimStep, JobAction, Queue, QueueAction, QueueConfig,
+    Acknowledgement, Choice, ClaimDemand, ClaimId, ClaimStep, JobAction, Queue, QueueAction, QueueConfig,
     QueueProgress, QueueUpdate, Scan, Seek, Settlement, Withdrawal,
 };
 use synod_log::timers::due::Due;
 use synod_log::value::{ClockOperation, Entry, Operation};
-use synod_log::{Index, Time};
+use synod_log::{Index, Settings, Time};
 
 /// No claim needs as many searches, unless they make no progress.
 const MAX_SEARCHES: usize = 2_000;
@@ -60,6 +60,23 @@ fn any_queue<'a>(client: &mut Client<'a>) -> Option<(&'a String, &'a Queue)> {
 
 fn query(second_type: &str) -> Query {
     Query { items: vec![QueryItem { types: vec!["job".into(), second_type.into()], tags: Vec::new() }] }
+}
+
+/// Whether workers of several releases share the queues of this run.
+fn has_releases(client: &Client<'_>) -> bool {
+    client.mix.seed.is_multiple_of(3) && client.state.settings().format_level >= Settings::DECLARATIONS_LEVEL
+}
+
+/// What a worker declares. The first release knows one type, and the second has added another. Some workers declare nothing.
+fn declaration(client: &mut Client<'_>) -> Option<Query> {
+    if !has_releases(client) {
+        return None;
+    }
+    match client.random.below(5) {
+        0 => None,
+        1 | 2 => Some(Query { items: vec![QueryItem { types: vec!["job".into()], tags: Vec::new() }] }),
+        _ => Some(query("mail")),
+    }
 }
 
 fn create(client: &mut Client<'_>) -> Option<Request> {
@@ -178,7 +195,7 @@ fn enqueue_for_a_time(client: &mut Client<'_>) -> Option<Request> {
 
 fn claim_or_create(client: &mut Client<'_>) -> Option<Request> {
     let Some((name, queue)) = any_queue(client) else { return create(client) };
-    claim(client, name, &QueueProgress::new(queue, client.state))
+    declared_claim(client, name, &QueueProgress::new(queue, client.state))
 }
 
 /// Reads a queue for the next claim of this kind, and continues the last one, whose read is out of date by now.
@@ -186,7 +203,22 @@ fn claim_after_earlier_read(client: &mut Client<'_>) -> Option<Request> {
     let (name, queue) = any_queue(client)?;
     let read = (name.clone(), QueueProgress::new(queue, client.state));
     let (name, progress) = client.resolver.slow_claim.replace(read)?;
-    claim(client, &name, &progress)
+    declared_claim(client, &name, &progress)
+}
+
+/// The claim of a worker of any release.
+fn declared_claim(client: &mut Client<'_>, name: &str, progress: &QueueProgress) -> Option<Request> {
+    let mut request = claim(client, name, progress)?;
+    let Some(declared) = declaration(client) else { return Some(request) };
+    let Operation::Queue(operation) = &mut request.operation else { return None };
+    let QueueAction::Claim { scan, max, .. } = &mut operation.action else { return None };
+    scan.choice = Some(if progress.filter.is_within(&declared) {
+        Choice::Any { revision: progress.revision }
+    } else {
+        choose_jobs(client.log?, client.state.queues().all().get(name)?, &declared, scan, *max as usize)
+    });
+    request.intent.declared = Some(declared);
+    Some(request)
 }
 
 /// Runs the member's real lookahead for a claim. Returns `None` if that finds no job.

@@ -2,8 +2,8 @@
 
 use super::*;
 use synod_log::limits;
-use synod_log::queues::{ClaimId, JobOutcome, Lease, Lookahead, QueueUpdate, Scan, Seek, Settlement};
-use synod_sim::maintenance::{claim_scan, death_reports};
+use synod_log::queues::{Choice, ClaimId, JobOutcome, Lease, Lookahead, QueueUpdate, Scan, Seek, Settlement};
+use synod_sim::maintenance::{choose_jobs, claim_scan, death_reports};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -35,6 +35,27 @@ impl Workers {
         };
         match self.log.on_queue(QueueAction::Claim { max, scan, worker: String::new(), id: None }) {
             Ok(Reply::Queue(QueueReply::Claimed(leases, _))) => leases,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// A claim of a worker that has declared only the type `job`. Returns the indexes of its jobs.
+    fn claim_declared(&mut self, max: u32) -> Vec<u64> {
+        let (view, queue) = (self.log.view(), queue(&self.log));
+        let progress = QueueProgress::new(queue, &self.log.state);
+        let Some(scan) = claim_scan(&view, &progress, &mut self.lookahead, max as usize) else {
+            return Vec::new();
+        };
+        let choice = choose_jobs(&view, queue, &of_types(&["job"]), &scan, max as usize);
+        drop(view);
+        self.propose(max, Scan { choice: Some(choice), ..scan })
+    }
+
+    fn propose(&mut self, max: u32, scan: Scan) -> Vec<u64> {
+        match self.log.on_queue(QueueAction::Claim { max, scan, worker: String::new(), id: None }) {
+            Ok(Reply::Queue(QueueReply::Claimed(leases, _))) => {
+                leases.iter().map(|lease| lease.receipt.index.0).collect()
+            }
             other => panic!("{other:?}"),
         }
     }
@@ -116,6 +137,12 @@ impl Workers {
 
     fn next_report(&self) -> Operation {
         death_reports(&self.log.view(), &self.log.state).remove(0)
+    }
+}
+
+fn of_types(types: &[&str]) -> Query {
+    Query {
+        items: vec![QueryItem { types: types.iter().map(|name| (*name).into()).collect(), tags: Vec::new() }],
     }
 }
 
@@ -639,4 +666,67 @@ fn an_append_that_requires_a_queue_and_its_deletion_as_empty_exclude_each_other(
         assert_eq!(log.on_queue(delete), Ok(Reply::Queue(QueueReply::Count((!is_append_first).into()))));
         assert_eq!(log.apply(Operation::Append(append)).is_ok(), is_append_first);
     }
+}
+
+#[test]
+fn undeclared_jobs_block_only_their_groups_and_use_no_max_in_flight() {
+    let mut workers =
+        Workers::new(|config| (config.query, config.max_in_flight) = (of_types(&["job", "sms"]), 2));
+    let entries = [("sms", "a:1"), ("sms", "b:1"), ("sms", "b:1"), ("job", "a:1"), ("job", "a:2")];
+    let entries = entries.map(|(event_type, tag)| event(event_type, tag));
+    workers.log.apply(Operation::Append(Append::of(entries.to_vec()))).unwrap();
+    let leased = Vec::from_iter((0..5).flat_map(|_| workers.claim_declared(5)));
+    assert_eq!(leased, [5]);
+    assert_eq!(queue(&workers.log).undeclared_jobs(), Some((Index(1), 3)));
+
+    // A worker that knows them gets them in their order, and the group continues.
+    let first = workers.claim(1);
+    assert_eq!(first[0].receipt.index, Index(1));
+    assert_eq!(queue(&workers.log).undeclared_jobs(), None);
+    workers.settle(&first, Settlement::Ack);
+    assert_eq!(workers.drain(&Settlement::Ack), [2, 3, 4]);
+}
+
+#[test]
+fn a_claim_from_before_a_widening_gets_no_job_of_the_added_type() {
+    let mut workers = Workers::new(|_| {});
+    let choice = Some(Choice::Any { revision: queue(&workers.log).revision });
+    let delayed = Scan { choice, ..Scan::new(0, Index(0), Index(0), Vec::new()) };
+    workers.update(|update| update.config.query = of_types(&["job", "sms"])).unwrap();
+    workers.log.apply(Operation::Append(Append::of(vec![event("sms", "a:1")]))).unwrap();
+    workers.claim(0);
+    assert_eq!(queue(&workers.log).jobs.available(), 1);
+    assert!(workers.propose(1, delayed).is_empty());
+}
+
+#[test]
+fn only_an_update_replaces_a_declaration() {
+    let [old, new, other] = [&["job"][..], &["job", "sms"], &["fax"]].map(of_types);
+    let mut config = QueueConfig::new(new.clone());
+    assert_eq!([&old, &new].map(|query| config.has_replaced(query)), [true, false]);
+
+    // A later release adds a type to the query of the update.
+    config.query = new.union(&other);
+    config.note_created(&other);
+    assert_eq!([&old, &new, &other].map(|query| config.has_replaced(query)), [true, false, false]);
+
+    // The newer release has created the queue.
+    let mut config = QueueConfig::new(new.clone());
+    config.note_created(&new);
+    assert!(!config.has_replaced(&old));
+}
+
+#[test]
+fn by_default_a_job_is_retried_for_hours_and_its_death_has_a_time() {
+    let mut workers = Workers::new(|_| {});
+    workers.enqueue("a:1", 1);
+    let failure = Settlement::Retry { delay: None, error: "the database is down".into() };
+    let mut minutes = 0;
+    while queue(&workers.log).dead_letters.is_empty() {
+        workers.wait(60);
+        workers.drain(&failure);
+        minutes += 1;
+    }
+    assert!((150..300).contains(&minutes), "{minutes}");
+    assert_eq!(queue(&workers.log).dead_letters[&Index(1)].died, Some(workers.log.state.log_time()));
 }

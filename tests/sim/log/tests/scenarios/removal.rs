@@ -269,7 +269,7 @@ fn a_request_in_flight_does_not_bring_back_a_lost_timer() {
     let claim: fn(&Log) -> Operation = |log| {
         let (through, matches) = (log.state.due_end(), vec![job_at(log, 1)]);
         let main = Segment { after: Cursor::default(), through, checked: Index(1), matches };
-        let scan = Scan { queue: queue(log).id, main, groups: Default::default() };
+        let scan = Scan { queue: queue(log).id, main, groups: Default::default(), choice: None };
         let action = QueueAction::Claim { max: 1, scan, worker: String::new(), id: None };
         Operation::Queue(Box::new(QueueOperation { name: "jobs".into(), action }))
     };
