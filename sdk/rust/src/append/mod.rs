@@ -448,9 +448,10 @@ impl Appender {
                 Attempt::NotSent(error) | Attempt::OutOfSequence { error, .. } => error,
                 Attempt::Failed(error) => match classify(&error, content.ack.is_some()) {
                     // The key was never used before, so no earlier attempt can have been appended with it.
-                    ErrorClass::Forgotten => {
-                        return Err(final_error(error, maybe_appended || dedup != Dedup::Minted));
+                    ErrorClass::Forgotten if dedup == Dedup::Minted && !maybe_appended => {
+                        return Err(AppendError::NotAppended(error.of_append(Outcome::NotAppended)));
                     }
+                    ErrorClass::Forgotten => return Err(final_error(error, true)),
                     ErrorClass::Conflict | ErrorClass::Reused => return Err(AppendError::NotAppended(error)),
                     ErrorClass::Rejected | ErrorClass::OutOfRange => {
                         return Err(final_error(error, maybe_appended));
