@@ -71,6 +71,10 @@ impl SystemState {
             self.machines.note_save(&name, checkpoint.index, source, self.checkpoints.get(&name))
         {
             self.checkpoints.retain(&name, |listed| kept.contains(&listed.index));
+            // A point that was added during the upload found the machine busy, and an idle log adds no other.
+            if let Some(point) = self.trimming.points.last() {
+                self.extend_idle_checkpoints(point.index);
+            }
         }
         Ok(reply)
     }
