@@ -176,3 +176,75 @@ async fn update_changes_the_input_and_unregister_keeps_the_checkpoints() {
     assert_eq!(list(member)["machines"], json!([]));
     member.client().checkpoints().named("bank").fetch(None).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_changed_release_stops_after_running_replicas_have_registered_again() {
+    let cluster = Cluster::start_formed(3).await;
+    let [member, second, third] = &cluster.members[..] else { panic!("the cluster has three members") };
+    let first = start_bank(member, "bank", "v1").await.unwrap();
+    let _second = start_bank(second, "bank", "v1").await.unwrap();
+    first.propose(NewEntry::new("5").event_type("deposit")).await.unwrap();
+
+    run(member, &["unregister", "bank"]);
+    until("the command is in a checkpoint", || async {
+        let list = list(member);
+        if list["machines"][0]["checkpoint"]["index"].as_u64() > Some(0) { Ok(()) } else { Err(list) }
+    })
+    .await;
+    wait_for_states(member, &["v1 agreed", "v1 agreed"]).await;
+    first.propose(NewEntry::new("5").event_type("deposit")).await.unwrap();
+
+    // It diverges in its replay, so it may stop before or after its start has returned.
+    let _changed = start_bank(third, "bank", "v2").await;
+    wait_for_states(member, &["v1 agreed", "v1 agreed", "v2 stopped"]).await;
+}
+
+/// A machine without a digest, whose snapshot grows by a mebibyte with each command.
+#[derive(Default)]
+struct Growing(usize);
+
+impl Machine for Growing {
+    type Output = ();
+
+    fn apply(&mut self, _: &Entry) -> Result<(), ApplyError> {
+        self.0 += 1 << 20;
+        Ok(())
+    }
+
+    fn snapshot(&self) -> Vec<u8> {
+        vec![0; self.0]
+    }
+
+    fn restore(&mut self, state: &[u8]) -> Result<(), MachineError> {
+        self.0 = state.len();
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn replicas_are_unverified_once_their_snapshots_are_too_large_to_compare() {
+    let cluster = Cluster::start_formed(3).await;
+    let mut replicas = Vec::new();
+    for member in &cluster.members[..2] {
+        let options = ReplicaOptions {
+            release: Some("v1".to_owned()),
+            checkpoint_every: Some(5),
+            ..ReplicaOptions::default()
+        };
+        replicas.push(Replica::start_with(member.client(), Growing::default(), options).await.unwrap());
+    }
+    let member = &cluster.members[0];
+    wait_for_states(member, &["v1 agreed", "v1 agreed"]).await;
+    for _ in 0..5 {
+        replicas[0].propose("grow").await.unwrap();
+    }
+    until("the large state is in a checkpoint", || async {
+        let list = list(member);
+        if list["machines"][0]["checkpoint"]["index"].as_u64() > Some(0) { Ok(()) } else { Err(list) }
+    })
+    .await;
+    replicas[0].propose("grow").await.unwrap();
+    wait_for_states(member, &["v1 unverified", "v1 unverified"]).await;
+}

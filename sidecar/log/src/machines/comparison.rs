@@ -291,6 +291,10 @@ impl Verdict {
         !self.references.is_empty()
     }
 
+    pub(super) fn has_digests(&self) -> bool {
+        self.references.iter().any(|reference| reference.fingerprint.is_digest)
+    }
+
     fn judge_late(&self, vote: Vote<'_>, roster: &mut Roster) -> Option<Divergence> {
         let release = &vote.replica.release;
         let equal = self.references.iter().find(|reference| reference.fingerprint == vote.fingerprint);

@@ -191,6 +191,17 @@ impl Machine {
         &self.record.roster
     }
 
+    /// What is known of a live replica's state. An agreement of snapshots lapses once they are too large or too slow to be compared.
+    pub fn standing(&self, replica: u64) -> &Standing {
+        let verdict = self.record.comparisons.verdict.as_ref().filter(|verdict| !verdict.has_digests());
+        match self.roster().standing(replica) {
+            Standing::Agreed(index) if verdict.is_some_and(|verdict| verdict.index > *index) => {
+                &Standing::Unverified
+            }
+            standing => standing,
+        }
+    }
+
     /// The last index of the log when it was registered.
     pub fn registered_at(&self) -> Index {
         self.record.registration.index

@@ -9,7 +9,7 @@ use synod_member::maintenance::checkpoints::to_proto;
 use synod_member::replica::driver::Handle;
 use synod_proto::v1::{ListMachinesResponse, MachineInfo, ReplicaInfo, ReplicaState};
 
-const UNVERIFIED: &str = "it has not agreed with another replica or a checkpoint yet. If that lasts, give the machine a `digest` \
+const UNVERIFIED: &str = "its present state has not agreed with another replica or a checkpoint. If that lasts, give the machine a `digest` \
                           that is the same for equal states";
 
 /// All machines, as far as this member has applied the log.
@@ -40,7 +40,7 @@ fn describe(machine: &Machine, checkpoints: &Checkpoints, last_index: Index) -> 
     let valid_through = newest.map_or(Index(0), |newest| checkpoints.valid_through(name, newest.index));
     let is_current = newest.is_some() && machine.last_input(last_index) <= valid_through;
     let running =
-        roster.running().map(|(listed, _)| running(listed, roster.standing(listed.name.id), last_index));
+        roster.running().map(|(listed, _)| running(listed, machine.standing(listed.name.id), last_index));
     let mut replicas: Vec<ReplicaInfo> =
         running.chain(roster.stops().iter().map(|stop| stopped(stop, name, last_index))).collect();
     replicas.sort_by(|one, other| one.pod.cmp(&other.pod));
