@@ -134,8 +134,8 @@ impl Session {
             }
             Some(newest) => {
                 let unsaved = self.unsaved(newest, view);
-                let is_urgent = self.delays_purge(newest, view) || self.lacks_digest_of(newest, view);
-                let is_wanted = self.is_scheduled(unsaved, view.now) || unsaved > 0 && is_urgent;
+                let is_wanted =
+                    self.is_scheduled(unsaved, view.now) || unsaved > 0 && self.delays_purge(newest, view);
                 is_wanted && self.is_saver(view) && !self.may_lack_a_command(view)
             }
         };
@@ -147,16 +147,6 @@ impl Session {
         let target =
             view.history.deletions.purge.map(|purge| purge.target).filter(|_| view.machine().is_some());
         target.is_some_and(|target| view.valid_through(newest.index) < target && target <= self.searched)
-    }
-
-    /// Whether the checkpoint is from before the registration, so that the log has no digest of it. A new release that restores it and
-    /// diverges in its replay would look like one with a new kind of digest.
-    fn lacks_digest_of(&self, newest: Checkpoint, view: &View<'_>) -> bool {
-        let Some(machine) = view.machine().filter(|_| self.spec.has_digest) else { return false };
-        let origin = machine.record.origins.get(&newest.index);
-        machine.record.registration.is_adopted
-            && newest.index <= machine.registered_at()
-            && origin.is_none_or(|origin| origin.fingerprint.is_none())
     }
 
     fn is_saver(&mut self, view: &View<'_>) -> bool {
