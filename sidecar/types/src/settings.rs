@@ -223,6 +223,8 @@ impl Settings {
     pub const DEAD_LETTER_TTL_LEVEL: u32 = 12;
     /// The level from which a queue ignores the timers of an abandoned file that a request in flight still carries.
     pub const LOST_TIMERS_LEVEL: u32 = 12;
+    /// The level from which an automatic purge spares the newest deletions.
+    pub const PARTIAL_PURGE_LEVEL: u32 = 13;
     /// The level of 0.6.0, from which the log registers machines, and a purge removes the checkpoints from before an erasure.
     pub const MACHINES_LEVEL: u32 = 13;
     /// The level from which a claim gets only the jobs that its worker has declared.

@@ -8,11 +8,13 @@
 //! | the log is trimmed past the sweep | `deletions.trimmed` | the slots and snapshots too |
 //! | each member clears its volume | `progress.cleared_through` | that member's whole volume |
 
+use super::cohorts::{Boundary, Cohorts, change_list, push_bounded};
 use crate::arithmetic::{Minus, log_time_after};
 use crate::entry::{Entry, SystemEntryKind};
 use crate::grants::Share;
 use crate::history::{Purge, Range};
 use crate::limits;
+use crate::settings::Settings;
 use crate::state_machine::{CommandError, SystemState};
 use crate::types::{Index, MemberId};
 use alloc::string::String;
@@ -81,14 +83,44 @@ impl SystemState {
             deletions.last_tombstone = index;
         }
         let before = self.history.deletions.pending;
-        if let Some(share) = share
-            && !self.deletion_shares.try_add(share, deletions.pending - before, before)
-        {
+        let added = deletions.pending - before;
+        if share.as_ref().is_some_and(|share| !self.deletion_shares.admits(share, added, before)) {
             return Err(CommandError::DeletionShareUsed);
+        }
+        if added > 0 {
+            self.close_cohort_if_due();
+        }
+        if let Some(share) = share {
+            self.deletion_shares.add(share, added);
         }
         self.begin_follow_up(entries);
         self.history.deletions = deletions;
         Ok(())
+    }
+
+    /// The deletions that wait for a purge, if any do.
+    fn cohorts(&self) -> Option<Cohorts<'_>> {
+        Some(Cohorts {
+            since: self.history.deletions.waiting_since?,
+            boundaries: self.history.purge_boundaries(),
+            last: self.history.deletions.last,
+            now: self.log_time,
+            purge_within: self.history.rules.policy.purge_within,
+        })
+    }
+
+    /// Below its format level all waiting deletions are one cohort, so that a purge takes them all.
+    fn close_cohort_if_due(&mut self) {
+        if self.settings.format_level < Settings::PARTIAL_PURGE_LEVEL
+            || !self.cohorts().is_some_and(|cohorts| cohorts.is_newest_closed())
+        {
+            return;
+        }
+        let deletions = &self.history.deletions;
+        let boundary =
+            Boundary { last: deletions.last, pending: deletions.pending, next_since: self.log_time };
+        change_list(&mut self.history.purge_boundaries, |boundaries| push_bounded(boundaries, boundary));
+        self.deletion_shares.add_boundary();
     }
 
     /// Does what deletions imply and apply can do by itself, before they are counted.
@@ -116,6 +148,7 @@ impl SystemState {
         if let Some(since) = deletions.waiting_since.take() {
             let since = deletions.purge.map_or(since, |unfinished| unfinished.since);
             self.deletion_shares.start_purge();
+            self.history.purge_boundaries = None;
             deletions.purge = Some(Purge {
                 target: deletions.last,
                 cursor: Index(0),
@@ -127,6 +160,40 @@ impl SystemState {
         if let Some(purge) = &mut deletions.purge {
             purge.not_before = purge.not_before.min(not_before);
         }
+    }
+
+    /// Starts a purge that spares the deletions which readers may not have seen yet. No purge is in progress.
+    fn start_automatic_purge(&mut self) {
+        // Subscribers and conditions in flight must get to see the newest tombstones.
+        let delay = self.settings.deduplication_window.min(self.history.rules.policy.purge_within / 32);
+        let Some((end, since)) = self.end_of_automatic_purge().zip(self.history.deletions.waiting_since)
+        else {
+            return self.start_purge(delay);
+        };
+        let boundaries = self.history.purge_boundaries();
+        let (Boundary { last, pending, next_since }, later) = (boundaries[end], boundaries.len() - 1 - end);
+        change_list(&mut self.history.purge_boundaries, |boundaries| _ = boundaries.drain(..=end));
+        self.deletion_shares.start_purge_at(later);
+        let not_before = log_time_after(self.log_time, delay);
+        let deletions = &mut self.history.deletions;
+        deletions.waiting_since = Some(next_since);
+        deletions.purge = Some(Purge { target: last, cursor: Index(0), not_before, count: pending, since });
+    }
+
+    /// The position of the boundary at which that purge ends; `None` if it takes all deletions.
+    fn end_of_automatic_purge(&self) -> Option<usize> {
+        let consumers = self.consumers.holds().map(|(_, owner, position)| self.reader_limit(owner, position));
+        let earliest = self.cohorts()?.end_of_purge(consumers.fold(self.last_index, Index::min))?;
+        // Deletions are rejected once the table or a share is full. So the purge must free half of whichever is nearly full.
+        let (boundaries, pending) = (self.history.purge_boundaries(), self.history.deletions.pending);
+        (earliest..boundaries.len()).find(|end| {
+            let is_table_relieved = !self.is_table_nearly_full() || 2 * boundaries[*end].pending >= pending;
+            is_table_relieved && self.deletion_shares.are_relieved_at(boundaries.len() - 1 - end, pending)
+        })
+    }
+
+    fn is_table_nearly_full(&self) -> bool {
+        self.history.deletions.pending >= limits::TOMBSTONES / 8 * 7
     }
 
     /// The log time until the next purge starts by itself. An eighth of the deadline is left for the work.
@@ -151,9 +218,7 @@ impl SystemState {
     /// Moves deletions on through the stages of their purge, as far as that needs no task.
     pub(crate) fn advance_purge(&mut self) {
         if self.is_purge_due() {
-            // Subscribers and conditions in flight must get to see the newest tombstones.
-            let delay = self.settings.deduplication_window.min(self.history.rules.policy.purge_within / 32);
-            self.start_purge(delay);
+            self.start_automatic_purge();
         }
         if let Some(purge) = self.history.deletions.purge {
             self.extend_idle_checkpoints(purge.target);
@@ -184,8 +249,9 @@ impl SystemState {
             return false;
         }
         let is_deadline_near = self.time_to_purge() == Some(Duration::ZERO);
-        let is_table_nearly_full = deletions.pending >= limits::TOMBSTONES / 8 * 7;
-        is_deadline_near || is_table_nearly_full || self.deletion_shares.is_any_nearly_used(deletions.pending)
+        is_deadline_near
+            || self.is_table_nearly_full()
+            || self.deletion_shares.is_any_nearly_used(deletions.pending)
     }
 
     /// Moves the sweep over sealed ranges that have no file, and ends it at its target.
@@ -202,6 +268,9 @@ impl SystemState {
         debug_assert!(manifest.purged_through < purge.target, "each purge has a new deletion");
         Arc::make_mut(manifest).purged_through = purge.target;
         deletions.pending = deletions.pending.minus(purge.count);
+        for boundary in self.history.purge_boundaries.iter_mut().flatten() {
+            boundary.pending = boundary.pending.minus(purge.count);
+        }
         deletions.clearing_since.get_or_insert(purge.since);
         // The slot that is being applied.
         deletions.swept_at = self.applied.next();

@@ -3,6 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `apply` | the stages of a deletion, up to its purge |
+//! | `cohorts` | which deletions an automatic purge takes |
 //! | `tombstones` | what a deletion hides until then |
 //! | `resolve` | the leader's search for the jobs and streams that it affects |
 //! | `follow_up` | the steps that record the results of the leader's searches |
@@ -10,6 +11,7 @@
 //! | `copies` | the archives and standbys that may still have erased data |
 
 mod apply;
+mod cohorts;
 mod copies;
 mod follow_up;
 mod resolve;
@@ -17,6 +19,7 @@ mod shares;
 mod tombstones;
 
 pub use apply::{PurgeDelay, PurgeStatus};
+pub(crate) use cohorts::{Boundary, MAX_BOUNDARIES};
 pub use copies::{Copies, Inventory, KnownCopy, RestoreRecord};
 pub use follow_up::{DeletionCursor, FollowUp, Lane};
 pub use resolve::{DeletionPage, DeletionScan};

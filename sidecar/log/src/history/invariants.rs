@@ -1,5 +1,6 @@
 //! The invariants of history's part of the replicated state.
 
+use crate::deletion::MAX_BOUNDARIES;
 use crate::limits;
 use crate::state_machine::SystemState;
 use crate::violation::{Violation, ensure, ensure_le};
@@ -90,6 +91,17 @@ impl SystemState {
             is_any_waiting == has_deadline && is_any_waiting == is_any_counted,
             "{deletions:?} does not match those after {taken_through}, which wait for a purge"
         );
-        self.deletion_shares.check_invariants(deletions.pending, in_purge)
+        let boundaries = self.history.purge_boundaries();
+        ensure_le!(PART, boundaries.len(), MAX_BOUNDARIES);
+        // Each cohort has a deletion, and so has the one after the last boundary.
+        let mut previous = (taken_through, in_purge);
+        for boundary in boundaries {
+            let is_ordered = (previous.0.next()..deletions.last).contains(&boundary.last)
+                && (previous.1 + 1..deletions.pending).contains(&boundary.pending);
+            ensure!(PART, is_ordered, "{boundary:?} is not among the waiting ones of {deletions:?}");
+            ensure_le!(PART, boundary.next_since, self.log_time);
+            previous = (boundary.last, boundary.pending);
+        }
+        self.deletion_shares.check_invariants(deletions.pending, in_purge, boundaries.len())
     }
 }

@@ -2,11 +2,13 @@
 
 use super::manifest::{HistoryFile, LocalCopy, Manifest, Range, RemoteCopy};
 use super::task::Task;
+use crate::deletion::Boundary;
 use crate::membership::Configuration;
 use crate::retention::{Footprint, Gap, Lifetime, Removals, Rules, SnapshotPoint};
 use crate::types::{Digest, Index, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
 
@@ -149,9 +151,21 @@ pub struct History {
     /// What has expired, and what is missing.
     #[n(12)]
     pub removals: Removals,
+    /// Where a purge of only the older deletions can end, in ascending order.
+    #[n(13)]
+    pub(crate) purge_boundaries: Option<Vec<Boundary>>,
 }
 
 impl History {
+    pub(crate) fn purge_boundaries(&self) -> &[Boundary] {
+        self.purge_boundaries.as_deref().unwrap_or_default()
+    }
+
+    /// The highest index at which a purge has dropped the tombstone of a deletion; 0 if none has.
+    pub fn last_purged_tombstone(&self) -> Index {
+        self.dropped_tombstone(&Footprint::default())
+    }
+
     /// Raised whenever entries are removed, changed or hidden, so that apply can tell whether a member's search is out of date.
     pub fn change_count(&self) -> u64 {
         self.manifest.change_count.wrapping_add(self.removals.floors.version)

@@ -32,6 +32,7 @@ mod groups;
 mod holds;
 mod jobs;
 mod locks;
+mod purges;
 mod reads;
 mod removal;
 pub(crate) mod schedules;
@@ -66,6 +67,7 @@ pub(crate) struct Models {
     reads: reads::ReadModel,
     caches: caches::CacheModel,
     holds: holds::HoldModel,
+    purges: purges::PurgeModel,
     demotion: demotion::DemotionModel,
     /// Every request of a workload. One may be chosen long after its client has given up.
     requests: BTreeMap<RequestId, (Operation, Intent)>,
@@ -104,6 +106,7 @@ impl Models {
         self.reads.check(step, &self.removal, coverage)?;
         self.caches.check(step, &self.removal, coverage)?;
         self.holds.check(step, &changed, coverage)?;
+        self.purges.check(step, &self.removal)?;
         self.timers.check(step, intent, &changed)?;
         self.dead_letters.check(step, &mut self.jobs, coverage)?;
         self.jobs.check(step, intent, &self.removal, coverage)?;

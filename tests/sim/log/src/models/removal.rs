@@ -147,6 +147,11 @@ impl RemovalModel {
         self.after(index).iter().filter(|record| record.stored.is_some())
     }
 
+    /// The log time since an entry was appended.
+    pub(super) fn age(&self, index: Index) -> Duration {
+        self.now - self.record(index).time
+    }
+
     /// The last entry of an application that has ever matched; 0 if there is none.
     pub(crate) fn last_match(&self, item: &QueryItem) -> Index {
         let last =
