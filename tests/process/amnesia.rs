@@ -1,7 +1,8 @@
 //! Volumes that have forgotten acknowledged writes (docs: design/protocol.md, "Identity and amnesia").
 
 use crate::common::{Cluster, Member, TIMEOUT, copy_log, free_address, id, read_all, stderr, until};
-use synod_client::AppendOptions;
+use crate::read_model::MemoryModel;
+use synod_client::{AppendOptions, Query, Reason};
 use synod_proto::v1::MemberState;
 
 async fn append(member: &Member) {
@@ -148,4 +149,33 @@ async fn undecided_members_are_not_ready_and_heal_when_every_voter_is_back() {
         assert_eq!(member.ready().await.last_index, 1);
         assert_eq!(member.metric("synod_wal_undecided"), 0);
     }
+}
+
+/// Property: after its volume is restored in place, a log rejects the positions of the entries that it has lost, also when it has
+/// grown past them.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_position_ahead_of_restored_volumes_is_rejected() {
+    let mut cluster = Cluster::start_formed(1).await;
+    let (copy, member) = (cluster.dir.path().join("copy"), &mut cluster.members[0]);
+    let mut models = [MemoryModel::default(), MemoryModel::default()];
+    for (number, model) in models.iter_mut().enumerate() {
+        append(member).await;
+        model.catch_up(&member.client(), Query::all()).await.unwrap();
+        member.terminate();
+        if number == 0 {
+            copy_log(&member.data_dir, &copy);
+        } else {
+            member.data_dir.clone_from(&copy);
+        }
+        member.start();
+        member.ready().await;
+    }
+    for _ in 0..3 {
+        append(member).await;
+    }
+    let [kept, ahead] = &mut models;
+    kept.catch_up(&member.client(), Query::all()).await.unwrap();
+    assert_eq!(kept.entries.len(), 4);
+    assert_eq!(ahead.catch_up(&member.client(), Query::all()).await.unwrap_err().reason, Reason::OtherLog);
 }

@@ -2279,11 +2279,13 @@ type SubscribeRequest struct {
 	//	*SubscribeRequest_Time
 	Start isSubscribeRequest_Start `protobuf_oneof:"start"`
 	// Continue where an earlier read or subscription of the same entries has ended: its `position`. It replaces the start, unless
-	// `from` is further.
+	// `from` is further. With CHANGES the query may differ, and the request fails with COMPACTED if the position has passed an
+	// entry that only the new query selects.
 	Position string `protobuf:"bytes,16,opt,name=position,proto3" json:"position,omitempty"`
 	// The registered consumer that reads. Without a start or a `position`, the subscription begins after its index. A consumer also
 	// gets the entries of streams that were deleted after its registration, unless they were erased; once those are purged, it
-	// gets COMPACTED. Send it with every request of the same reader.
+	// gets COMPACTED. With EVENTS, it also gets COMPACTED when an erasure has redacted a match that it has passed, unless
+	// `retained_only` is set. Send it with every request of the same reader.
 	Consumer string `protobuf:"bytes,4,opt,name=consumer,proto3" json:"consumer,omitempty"`
 	// Send only the entries of this stream. It must not be empty.
 	Stream *string `protobuf:"bytes,17,opt,name=stream,proto3,oneof" json:"stream,omitempty"`
@@ -2888,9 +2890,12 @@ type TailResponse struct {
 	// The index after the last entry that the default retention has removed. Rules may keep earlier entries.
 	FirstIndex uint64 `protobuf:"varint,2,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
 	// The end of the log, as in ReadResponse.
-	Position      string `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Position string `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
+	// The highest index at which a purge has removed the tombstone of a deletion; unset if none has. A copy of the log that ends
+	// before it has missed that deletion.
+	LastPurgedTombstone *uint64 `protobuf:"varint,4,opt,name=last_purged_tombstone,json=lastPurgedTombstone,proto3,oneof" json:"last_purged_tombstone,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *TailResponse) Reset() {
@@ -2942,6 +2947,13 @@ func (x *TailResponse) GetPosition() string {
 		return x.Position
 	}
 	return ""
+}
+
+func (x *TailResponse) GetLastPurgedTombstone() uint64 {
+	if x != nil && x.LastPurgedTombstone != nil {
+		return *x.LastPurgedTombstone
+	}
+	return 0
 }
 
 // A request for a page of streams.
@@ -3482,13 +3494,15 @@ const file_synod_v1_log_proto_rawDesc = "" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\"F\n" +
 	"\vTailRequest\x127\n" +
-	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"j\n" +
+	"\vconsistency\x18\x01 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"\xbd\x01\n" +
 	"\fTailResponse\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12\x1f\n" +
 	"\vfirst_index\x18\x02 \x01(\x04R\n" +
 	"firstIndex\x12\x1a\n" +
-	"\bposition\x18\x03 \x01(\tR\bposition\"\xb1\x01\n" +
+	"\bposition\x18\x03 \x01(\tR\bposition\x127\n" +
+	"\x15last_purged_tombstone\x18\x04 \x01(\x04H\x00R\x13lastPurgedTombstone\x88\x01\x01B\x18\n" +
+	"\x16_last_purged_tombstone\"\xb1\x01\n" +
 	"\x12ListStreamsRequest\x12\x1a\n" +
 	"\bcategory\x18\x01 \x01(\tR\bcategory\x12\x14\n" +
 	"\x05after\x18\x02 \x01(\tR\x05after\x12\x14\n" +
@@ -3720,6 +3734,7 @@ func file_synod_v1_log_proto_init() {
 		(*SubscribeResponse_CaughtUp)(nil),
 		(*SubscribeResponse_Heartbeat)(nil),
 	}
+	file_synod_v1_log_proto_msgTypes[37].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

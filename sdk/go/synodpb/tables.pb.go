@@ -397,8 +397,12 @@ type WatchTableRequest struct {
 	Table string `protobuf:"bytes,1,opt,name=table,proto3" json:"table,omitempty"`
 	// Send only the keys that begin with this.
 	Prefix string `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	// Send only the changes after this index: `through` of an earlier message. If unset, the current rows come first.
-	After         *uint64 `protobuf:"varint,3,opt,name=after,proto3,oneof" json:"after,omitempty"`
+	// Send only the changes after this index: `through` of an earlier message or list. Without it or `position`, the current rows
+	// come first.
+	After *uint64 `protobuf:"varint,3,opt,name=after,proto3,oneof" json:"after,omitempty"`
+	// Send only the changes after the message with this `position`, of a watch of the same table and prefix. It replaces `after`,
+	// and unlike that fails with OTHER_LOG if the log was restored since.
+	Position      string `protobuf:"bytes,4,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -454,6 +458,13 @@ func (x *WatchTableRequest) GetAfter() uint64 {
 	return 0
 }
 
+func (x *WatchTableRequest) GetPosition() string {
+	if x != nil {
+		return x.Position
+	}
+	return ""
+}
+
 // Rows or changes. A message is sent at least every 10 seconds, and may have none.
 type WatchTableResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -461,8 +472,11 @@ type WatchTableResponse struct {
 	// replaced are skipped.
 	Rows []*Row `protobuf:"bytes,1,rep,name=rows,proto3" json:"rows,omitempty"`
 	// Set if the copy is now the table at this index: resume after it. A message without it is continued by the next, as in the
-	// first list or for a large append, so apply them together. If the stream fails in between, discard them.
-	Through       *uint64 `protobuf:"varint,2,opt,name=through,proto3,oneof" json:"through,omitempty"`
+	// first list, for a large append, or among changes that later ones have hidden. Apply them together. If the stream fails in
+	// between, discard them.
+	Through *uint64 `protobuf:"varint,2,opt,name=through,proto3,oneof" json:"through,omitempty"`
+	// Set together with `through`: where to resume.
+	Position      string `protobuf:"bytes,3,opt,name=position,proto3" json:"position,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -511,6 +525,13 @@ func (x *WatchTableResponse) GetThrough() uint64 {
 	return 0
 }
 
+func (x *WatchTableResponse) GetPosition() string {
+	if x != nil {
+		return x.Position
+	}
+	return ""
+}
+
 var File_synod_v1_tables_proto protoreflect.FileDescriptor
 
 const file_synod_v1_tables_proto_rawDesc = "" +
@@ -540,15 +561,17 @@ const file_synod_v1_tables_proto_rawDesc = "" +
 	"\x04rows\x18\x01 \x03(\v2\r.synod.v1.RowR\x04rows\x12\x12\n" +
 	"\x04next\x18\x02 \x01(\tR\x04next\x12\x18\n" +
 	"\athrough\x18\x03 \x01(\x04R\athrough\x12\x1a\n" +
-	"\bposition\x18\x04 \x01(\tR\bposition\"f\n" +
+	"\bposition\x18\x04 \x01(\tR\bposition\"\x82\x01\n" +
 	"\x11WatchTableRequest\x12\x14\n" +
 	"\x05table\x18\x01 \x01(\tR\x05table\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\tR\x06prefix\x12\x19\n" +
-	"\x05after\x18\x03 \x01(\x04H\x00R\x05after\x88\x01\x01B\b\n" +
-	"\x06_after\"b\n" +
+	"\x05after\x18\x03 \x01(\x04H\x00R\x05after\x88\x01\x01\x12\x1a\n" +
+	"\bposition\x18\x04 \x01(\tR\bpositionB\b\n" +
+	"\x06_after\"~\n" +
 	"\x12WatchTableResponse\x12!\n" +
 	"\x04rows\x18\x01 \x03(\v2\r.synod.v1.RowR\x04rows\x12\x1d\n" +
-	"\athrough\x18\x02 \x01(\x04H\x00R\athrough\x88\x01\x01B\n" +
+	"\athrough\x18\x02 \x01(\x04H\x00R\athrough\x88\x01\x01\x12\x1a\n" +
+	"\bposition\x18\x03 \x01(\tR\bpositionB\n" +
 	"\n" +
 	"\b_through2\xd6\x01\n" +
 	"\x06Tables\x12>\n" +

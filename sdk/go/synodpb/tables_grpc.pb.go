@@ -41,7 +41,8 @@ type TablesClient interface {
 	// Returns a page of rows, in the byte order of their keys.
 	ListRows(ctx context.Context, in *ListRowsRequest, opts ...grpc.CallOption) (*ListRowsResponse, error)
 	// Streams all rows, then the changes. Fails with COMPACTED if a deletion after `after` is no longer in the log: discard
-	// the copy, and watch without `after`. Fails with NO_LEADER once this member has had no leader for two election timeouts.
+	// the copy, and watch without `after` and `position`. Fails with NO_LEADER once this member has had no leader for two
+	// election timeouts.
 	WatchTable(ctx context.Context, in *WatchTableRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchTableResponse], error)
 }
 
@@ -107,7 +108,8 @@ type TablesServer interface {
 	// Returns a page of rows, in the byte order of their keys.
 	ListRows(context.Context, *ListRowsRequest) (*ListRowsResponse, error)
 	// Streams all rows, then the changes. Fails with COMPACTED if a deletion after `after` is no longer in the log: discard
-	// the copy, and watch without `after`. Fails with NO_LEADER once this member has had no leader for two election timeouts.
+	// the copy, and watch without `after` and `position`. Fails with NO_LEADER once this member has had no leader for two
+	// election timeouts.
 	WatchTable(*WatchTableRequest, grpc.ServerStreamingServer[WatchTableResponse]) error
 	mustEmbedUnimplementedTablesServer()
 }

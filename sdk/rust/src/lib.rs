@@ -147,7 +147,7 @@ pub use status::{MemberState, Role, Status, Tail};
 pub use streams::EventStream;
 pub use synod_proto::ErrorKind;
 pub use synod_proto::v1::{Outcome, Reason, Resource};
-pub use tables::{Row, RowChange, Table, TableEvent};
+pub use tables::{Row, RowChange, Table, TableEvent, TableUpdate};
 pub use tombstone::Tombstone;
 
 use bytes::Bytes;

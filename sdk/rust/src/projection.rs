@@ -5,6 +5,7 @@ use crate::retry::{ATTEMPT_TIMEOUT, IDLE_TIMEOUT};
 use crate::{
     Client, Entry, LockGuard, LockOptions, Query, Reason, RegisterOptions, RequestError, Until, query, read,
 };
+use std::pin::pin;
 use std::time::Duration;
 use synod_proto::v1::subscribe_request::{End, Start};
 use synod_proto::v1::{AtTail, ReadMode, SubscribeRequest, SubscribeResponse};
@@ -19,6 +20,8 @@ const LINGER: Duration = Duration::from_millis(10);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long an attempt waits for the release of its lock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The default of [`ProjectOptions::handler_timeout`].
+const HANDLER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// What a read model stores in one transaction.
 #[derive(Clone, Debug, Default)]
@@ -55,10 +58,11 @@ pub trait ReadModel {
     }
 
     /// Deletes the data and the position in one transaction if the position is `previous`, and returns whether it was. It is
-    /// called only if the model has missed a removal, and the log can rebuild it. By default the projection stops with
-    /// `Reason::Compacted`.
+    /// called only if the model has missed a removal or entries of a wider query, and the log can rebuild it. By default the
+    /// projection stops with `Reason::Compacted`.
     fn reset(&mut self, _previous: String) -> impl Future<Output = Result<bool, Self::Error>> + Send {
-        let message = "the read model has missed a removal: delete its data and its position, or implement ReadModel::reset";
+        let message = "the read model has missed a removal, or entries that its query now selects: delete its data and its position, \
+                       or implement ReadModel::reset";
         async move {
             Err(RequestError { can_reload: Some(true), ..RequestError::local(Reason::Compacted, message) }
                 .into())
@@ -76,6 +80,9 @@ pub struct ProjectOptions {
     pub retained_only: bool,
     /// Where it ends.
     pub until: Until,
+    /// How long a call of the model may keep the lock; a minute by default. After that the lock is released, so that another process
+    /// can take over. The call is not cancelled, and the projection continues when it has returned.
+    pub handler_timeout: Option<Duration>,
 }
 
 /// Why an attempt has not reached the end of the projection.
@@ -105,7 +112,7 @@ impl Client {
         model: &mut M,
         options: ProjectOptions,
     ) -> Result<(), M::Error> {
-        let ProjectOptions { consumer, retained_only, until } = options;
+        let ProjectOptions { consumer, retained_only, until, handler_timeout } = options;
         let request = SubscribeRequest {
             start: Some(Start::From(1)),
             query: query::filter(Some(query))?,
@@ -122,7 +129,8 @@ impl Client {
         };
         // A wrong address fails here.
         self.log_id().await?;
-        let mut projection = Projection { client: self, model, request, consumer, recorded: 0 };
+        let hold = Hold { lock: None, handler_timeout: handler_timeout.unwrap_or(HANDLER_TIMEOUT) };
+        let mut projection = Projection { client: self, model, request, consumer, recorded: 0, hold };
         loop {
             match Box::pin(projection.attempt()).await {
                 Ok(()) => return Ok(()),
@@ -136,6 +144,31 @@ impl Client {
     }
 }
 
+/// The lock of a projection, which it keeps only while its model makes progress.
+struct Hold {
+    lock: Option<LockGuard>,
+    handler_timeout: Duration,
+}
+
+impl Hold {
+    /// Waits for a call of the model, and releases the lock if that takes too long.
+    async fn watch<T>(&mut self, call: impl Future<Output = T>) -> T {
+        let mut call = pin!(call);
+        if let Ok(result) = timeout(self.handler_timeout, &mut call).await {
+            return result;
+        }
+        tracing::error!(timeout = ?self.handler_timeout, "the read model has not returned, so another process may take over");
+        futures::join!(call, self.release()).0
+    }
+
+    async fn release(&mut self) {
+        if let Some(lock) = self.lock.take() {
+            // If this fails, the lock expires.
+            let _ = timeout(RELEASE_TIMEOUT, lock.release()).await;
+        }
+    }
+}
+
 /// One call of `project`. Whatever interrupts it, it takes the lock again and continues at the stored position.
 struct Projection<'a, M> {
     client: &'a Client,
@@ -145,41 +178,45 @@ struct Projection<'a, M> {
     consumer: Option<String>,
     /// The index of the consumer.
     recorded: u64,
+    hold: Hold,
 }
 
 impl<M: ReadModel> Projection<'_, M> {
     /// Holds the lock once.
     async fn attempt(&mut self) -> Result<(), Interruption<M::Error>> {
-        let lock = match &self.consumer {
+        self.hold.lock = match &self.consumer {
             Some(name) => Some(self.client.lock(name).acquire(LockOptions::default()).await?),
             None => None,
         };
-        let result = match self.follow(lock.as_ref()).await {
+        let result = match self.follow().await {
             Err(Interruption::Log(error)) if error.can_reload == Some(true) => self.reset(error).await,
             result => result,
         };
-        if let Some(lock) = lock {
-            // If this fails, the lock expires.
-            let _ = timeout(RELEASE_TIMEOUT, lock.release()).await;
-        }
+        self.hold.release().await;
         result
     }
 
-    async fn follow(&mut self, lock: Option<&LockGuard>) -> Result<(), Interruption<M::Error>> {
+    fn check_lock(&self) -> Result<(), Interruption<M::Error>> {
+        let is_held = self.hold.lock.as_ref().is_some_and(LockGuard::is_held);
+        if is_held || self.consumer.is_none() { Ok(()) } else { Err(Interruption::Restart) }
+    }
+
+    async fn follow(&mut self) -> Result<(), Interruption<M::Error>> {
         // Only now: the previous holder of the lock has moved the position.
-        self.request.position = self.model.position().await.map_err(Interruption::Model)?;
+        self.request.position = self.hold.watch(self.model.position()).await.map_err(Interruption::Model)?;
+        self.check_lock()?;
         self.register(self.request.position.is_empty()).await?;
         let mut messages = Messages::open(self.client, self.request.clone()).await?;
         // A heartbeat ends each wait, so an idle projection notices the loss of its lock too.
         while let Some(message) = messages.next_merged().await? {
-            if lock.is_some_and(|lock| !lock.is_held()) {
-                return Err(Interruption::Restart);
-            }
+            self.check_lock()?;
             let through = message.through;
             if !self.store(message).await.map_err(Interruption::Model)? {
                 tracing::warn!("another writer has moved the position of the read model");
                 return Err(Interruption::Restart);
             }
+            // The next holder may have begun a rebuild, and moved the consumer back.
+            self.check_lock()?;
             self.advance(through).await?;
         }
         if self.request.end.is_some() { Ok(()) } else { Err(Interruption::Restart) }
@@ -190,21 +227,24 @@ impl<M: ReadModel> Projection<'_, M> {
         let SubscribeResponse { entries, redacted, position, through, .. } = message;
         self.client.not_before(through);
         if !redacted.is_empty() {
-            self.model.redact(redacted.into_iter().map(Entry::from).collect()).await?;
+            self.hold.watch(self.model.redact(redacted.into_iter().map(Entry::from).collect())).await?;
         }
         if position == self.request.position {
             return Ok(true);
         }
         let previous = std::mem::replace(&mut self.request.position, position.clone());
         let entries = entries.into_iter().map(Entry::from).collect();
-        self.model.apply(Batch { entries, previous, position, through }).await
+        self.hold.watch(self.model.apply(Batch { entries, previous, position, through })).await
     }
 
     async fn reset(&mut self, error: RequestError) -> Result<(), Interruption<M::Error>> {
         tracing::warn!(%error, "the read model is out of date");
         // From now on the log keeps what the rebuild needs.
         self.register(true).await?;
-        self.model.reset(self.request.position.clone()).await.map_err(Interruption::Model)?;
+        self.hold
+            .watch(self.model.reset(self.request.position.clone()))
+            .await
+            .map_err(Interruption::Model)?;
         Err(Interruption::Restart)
     }
 

@@ -10,10 +10,11 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use synod_log::history::History;
-use synod_log::query::{TermHash, TermHasher};
-use synod_log::reads::{Moment, ResumeToken, Snapshot};
+use synod_log::query::{Query as LogQuery, TermHash, TermHasher};
+use synod_log::reads::{Coverage, Moment, ResumeToken, Snapshot};
 use synod_log::{ClusterId, Index, Time};
 use synod_member::failure::{self, Result};
+use synod_member::replica::driver::Handle;
 use synod_member::replica::shared::Shared;
 use synod_proto::v1::Query;
 
@@ -60,6 +61,8 @@ struct EncodedMoment {
     floors: BTreeMap<u64, u64>,
     #[prost(fixed64, tag = "3")]
     rules: u64,
+    #[prost(bool, tag = "4")]
+    has_live_heads: bool,
 }
 
 /// What a reader has got so far.
@@ -103,11 +106,19 @@ pub(crate) struct Position {
     /// Whether the reader has asked to begin beyond the end of the log.
     #[prost(bool, tag = "13")]
     is_ahead: bool,
-    /// The halves of the log id. They come last, so that a truncated position is invalid.
+    /// The halves of the log id. They are encoded last, so that a truncated position is invalid.
     #[prost(fixed64, optional, tag = "14")]
     log_high: Option<u64>,
     #[prost(fixed64, optional, tag = "15")]
     log_low: Option<u64>,
+    /// No entry up to [`Position::reached`] had a later time, in microseconds.
+    #[prost(uint64, optional, tag = "16")]
+    time: Option<u64>,
+    /// The [`Coverage`] of a projection.
+    #[prost(fixed32, repeated, tag = "17")]
+    clauses: Vec<u32>,
+    #[prost(btree_map = "fixed32, uint64", tag = "18")]
+    former_clauses: BTreeMap<u32, u64>,
 }
 
 impl Position {
@@ -138,8 +149,12 @@ impl Position {
     /// Between two pages of a state, of which the last was read when the log ended at `last`.
     pub(crate) fn of_page(through: Index, moment: &Moment, last: Index, hasher: TermHasher) -> Position {
         let floors = moment.floors.iter().map(|(name, index)| (name.0, index.0)).collect();
-        let encoded =
-            EncodedMoment { signature: hasher.signature(moment.index), floors, rules: moment.rules };
+        let encoded = EncodedMoment {
+            signature: hasher.signature(moment.index),
+            floors,
+            rules: moment.rules,
+            has_live_heads: moment.has_live_heads,
+        };
         Position { moment: Some(encoded), erasures: Some(last.0), ..Position::new(through, moment.index) }
     }
 
@@ -151,6 +166,12 @@ impl Position {
     /// An index that the log had when this position was made.
     pub(crate) fn reached(&self) -> Index {
         if self.is_ahead { Index(0) } else { self.through().max(self.seen()).max(self.page_erasures()) }
+    }
+
+    /// The latest time of the reader's entries, if the log may have been rolled back since. That restarts every member, so a
+    /// position with an entry from after this member's start needs no check.
+    pub(crate) fn time_before_restart(&self, handle: &Handle) -> Option<Time> {
+        self.time.map(Time).filter(|time| *time < handle.opened_at())
     }
 
     /// The erasures up to this index were applied to the reader's last page.
@@ -172,7 +193,12 @@ impl Position {
             return Err(failure::invalid(DAMAGED));
         }
         let floors = encoded.floors.iter().map(|(name, index)| (TermHash(*name), Index(*index))).collect();
-        Ok(Some(Moment { index: self.seen(), floors, rules: encoded.rules }))
+        Ok(Some(Moment {
+            index: self.seen(),
+            floors,
+            rules: encoded.rules,
+            has_live_heads: encoded.has_live_heads,
+        }))
     }
 
     pub(crate) fn of_tail(last: Index, token: ResumeToken) -> Position {
@@ -181,6 +207,26 @@ impl Position {
 
     pub(crate) fn with_query(self, QueryHash(query): QueryHash) -> Position {
         Position { query, ..self }
+    }
+
+    pub(crate) fn with_coverage(self, coverage: &Coverage) -> Position {
+        Position {
+            clauses: coverage.current.iter().copied().collect(),
+            former_clauses: coverage.former.iter().map(|(clause, through)| (*clause, through.0)).collect(),
+            ..self
+        }
+    }
+
+    /// What the reader has asked for so far. It now sends `query`, which has this hash.
+    pub(crate) fn coverage(&self, query: &LogQuery, hash: QueryHash) -> Coverage {
+        // The position of a read has only the hash.
+        if self.clauses.is_empty() && (self.query == 0 || QueryHash(self.query) == hash) {
+            return Coverage::of(query);
+        }
+        Coverage {
+            current: self.clauses.iter().copied().collect(),
+            former: self.former_clauses.iter().map(|(clause, through)| (*clause, Index(*through))).collect(),
+        }
     }
 
     pub(crate) fn with_state_token(self, state_token: u64) -> Position {
@@ -231,7 +277,7 @@ impl Position {
     pub(crate) fn within_message(text: &str, entry: Index) -> Option<String> {
         let (end, log) = Position::from_text(text)?;
         let Position { through, seen_offset, .. } = Position::new(entry, end.seen());
-        Some(Position { through, seen_offset, ..end }.into_text(log))
+        Some(Position { through, seen_offset, ..end }.encode_text(log))
     }
 
     /// For a feed that continues here.
@@ -250,11 +296,22 @@ impl Position {
         Snapshot { through, seen: self.seen().max(through), erasures: self.applied_erasures() }
     }
 
-    /// The text that clients get.
-    pub(crate) fn into_text(self, log: ClusterId) -> String {
+    /// The text that clients get, of a read at this member.
+    pub(crate) fn into_text(self, log: ClusterId, handle: &Handle) -> String {
+        let applied = handle.position();
+        let time = applied.time.filter(|_| (Index(1)..=applied.index).contains(&self.reached()));
+        Position { time: time.map(|time| time.0), ..self }.encode_text(log)
+    }
+
+    fn encode_text(self, log: ClusterId) -> String {
         let log = u128::from_be_bytes(log.0);
-        let position = Position { log_high: Some((log >> 64) as u64), log_low: Some(log as u64), ..self };
-        URL_SAFE_NO_PAD.encode(position.encode_to_vec())
+        let id =
+            Position { log_high: Some((log >> 64) as u64), log_low: Some(log as u64), ..Position::default() };
+        let rest = Position { log_high: None, log_low: None, ..self };
+        let mut bytes = Vec::with_capacity(rest.encoded_len() + id.encoded_len());
+        rest.encode_raw(&mut bytes);
+        id.encode_raw(&mut bytes);
+        URL_SAFE_NO_PAD.encode(bytes)
     }
 
     fn from_text(text: &str) -> Option<(Position, ClusterId)> {
@@ -299,7 +356,8 @@ mod tests {
     fn a_position_keeps_its_log_and_is_invalid_if_truncated() {
         let log = ClusterId(*b"0123456789abcdef");
         for seen in [0, 9, 1 << 40].map(Index) {
-            let text = Position::new(Index(9), seen).with_state_token(4).into_text(log);
+            let position = Position { time: Some(7), clauses: vec![1], ..Position::new(Index(9), seen) };
+            let text = position.with_state_token(4).encode_text(log);
             let (position, its_log) = Position::from_text(&text).unwrap();
             assert_eq!(
                 (position.through(), position.seen(), position.state_token, its_log),

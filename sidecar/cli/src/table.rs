@@ -5,7 +5,7 @@ use crate::escape::escape_bytes;
 use crate::failure::{print_done, print_line, print_staleness};
 use crate::output::print_item;
 use crate::status::Options;
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use futures::TryStreamExt;
 use serde_json::json;
@@ -62,14 +62,20 @@ pub(super) enum Command {
     /// Print a line for each row: its key, version and value.
     List(Rows),
     /// Print the rows, then each change. A deleted row has version 0.
-    Watch(Rows),
+    Watch {
+        /// Print only the changes after this version. Fails if the log no longer has them all.
+        #[arg(long, value_name = "VERSION")]
+        after: Option<u64>,
+        #[command(flatten)]
+        rows: Rows,
+    },
 }
 
 pub(super) async fn run(command: Command) -> anyhow::Result<()> {
     let target = match &command {
         Command::Get { target, .. } => target,
         Command::Put { change, .. } | Command::Delete(change) => &change.target,
-        Command::List(rows) | Command::Watch(rows) => &rows.target,
+        Command::List(rows) | Command::Watch { rows, .. } => &rows.target,
     };
     let client = target.options.member.client()?;
     let result = execute(&client, target, &command).await;
@@ -104,13 +110,13 @@ async fn execute(client: &Client, target: &Target, command: &Command) -> anyhow:
             .await?
             .iter()
             .try_for_each(|row| print_row(row, output)),
-        Command::Watch(Rows { prefix, .. }) => {
+        Command::Watch { after, rows: Rows { prefix, .. } } => {
             // A watch waits out any outage, so a wrong socket must fail here.
             client.tail(Consistency::Linearizable).await?;
             let (mut events, mut keys) =
-                (table.watch(prefix.as_deref().unwrap_or_default()), BTreeSet::new());
-            while let Some(event) = events.try_next().await? {
-                print_event(event, &mut keys, output)?;
+                (table.watch_after(prefix.as_deref().unwrap_or_default(), *after), BTreeSet::new());
+            while let Some(update) = events.try_next().await? {
+                print_event(update.event, &mut keys, after.is_some(), output)?;
             }
             Ok(())
         }
@@ -118,12 +124,21 @@ async fn execute(client: &Client, target: &Target, command: &Command) -> anyhow:
 }
 
 /// `keys` are those of the rows printed so far, of which a new snapshot may lack some.
-fn print_event(event: TableEvent, keys: &mut BTreeSet<String>, output: Format) -> anyhow::Result<()> {
+fn print_event(
+    event: TableEvent,
+    keys: &mut BTreeSet<String>,
+    is_resumed: bool,
+    output: Format,
+) -> anyhow::Result<()> {
     let print_deleted = |key: &String| match output {
         Format::Text => print_line(format_args!("{key}\t0\t")),
         Format::Json => print_item(&v1::Row { key: key.clone(), deleted: true, ..v1::Row::default() }),
     };
     match event {
+        // This process does not know the earlier rows, so it could not print which of them were deleted.
+        TableEvent::Snapshot(_) if is_resumed => {
+            bail!("the log no longer has all changes after --after: discard the copy, and watch without it")
+        }
         TableEvent::Snapshot(rows) => {
             let former = std::mem::replace(keys, rows.iter().map(|row| row.key.clone()).collect());
             former.difference(keys).try_for_each(print_deleted)?;
@@ -134,7 +149,13 @@ fn print_event(event: TableEvent, keys: &mut BTreeSet<String>, output: Format) -
                 keys.insert(row.key.clone());
                 print_row(&row, output)
             }
-            RowChange::Delete { key, .. } => keys.take(&key).iter().try_for_each(print_deleted),
+            RowChange::Delete { key, .. } => {
+                if keys.remove(&key) || is_resumed {
+                    print_deleted(&key)
+                } else {
+                    Ok(())
+                }
+            }
         }),
         TableEvent::Stale | TableEvent::Resumed => {
             print_staleness(event == TableEvent::Stale);

@@ -10,7 +10,7 @@ use synod_client::{AppendOptions, Client, Entry, NewEntry, ReadOptions};
 
 fn files(dir: &Path) -> Vec<PathBuf> {
     let mut paths = Vec::from_iter(std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().path()));
-    paths.retain(|path| path.extension().unwrap() == "parquet");
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "parquet"));
     paths.sort();
     paths
 }

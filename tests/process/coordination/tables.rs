@@ -109,7 +109,7 @@ async fn rows_locks_and_schedules_outlast_retention_and_purges() {
     table.put("b", "again", 0).await.unwrap();
     assert_eq!(unruled.watch("").next().await.unwrap().unwrap_err().reason, Reason::Invalid);
     let behind =
-        WatchTableRequest { table: "config".into(), prefix: String::new(), after: Some(before_deletion) };
+        WatchTableRequest { table: "config".into(), after: Some(before_deletion), ..Default::default() };
     let mut tables = TablesClient::new(synod_client::wire::channel(&cluster.members[0].socket).unwrap());
     assert_eq!(
         Failure::from_status(&tables.watch_table(behind).await.unwrap_err()).unwrap().reason(),

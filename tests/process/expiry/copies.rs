@@ -2,7 +2,11 @@
 
 use super::*;
 use crate::read_model::MemoryModel;
-use synod_client::{Aggregate, LoadOptions, RowChange, Snapshot, TableEvent};
+use std::collections::BTreeMap;
+use synod_client::{
+    Aggregate, Batch, LoadOptions, ProjectOptions, ReadModel, RequestError, RowChange, Snapshot, TableEvent,
+    Tombstone,
+};
 
 #[derive(Clone, Debug, Default)]
 struct Text(String);
@@ -120,4 +124,146 @@ async fn read_of_a_state_never_ends_early_because_of_a_deletion() {
             if is_purged { Err(Reason::Compacted) } else { Ok(1_499) }
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn projection_is_rebuilt_only_if_another_release_has_passed_its_entries() {
+    let (log, mut model) = (Log::start("").await, MemoryModel::default());
+    let (old, new) = (Query::types(["placed"]), Query::types(["placed", "refunded"]));
+    // A release, a rollback without a refund, and one with a refund.
+    for (event_type, query, resets) in [
+        ("placed", &old, 0),
+        ("refunded", &new, 0),
+        ("placed", &old, 0),
+        ("placed", &new, 0),
+        ("refunded", &old, 0),
+        ("placed", &new, 1),
+    ] {
+        log.append(event_type, &[]).await;
+        model.catch_up(&log.client, query.clone()).await.unwrap();
+        assert_eq!(model.resets, resets);
+    }
+    assert_eq!(Vec::from_iter(model.entries.into_keys()), [1, 2, 3, 4, 5, 6]);
+}
+
+/// Its first batch returns only when a second process has had the lock.
+struct HungModel {
+    log: Client,
+    shared: MemoryModel,
+}
+
+fn as_report(handler_timeout: Option<Duration>) -> ProjectOptions {
+    let consumer = Some("report".to_owned());
+    ProjectOptions { consumer, until: Until::Tail, handler_timeout, ..ProjectOptions::default() }
+}
+
+impl ReadModel for HungModel {
+    type Error = RequestError;
+
+    async fn position(&mut self) -> Result<String, RequestError> {
+        self.shared.position().await
+    }
+
+    async fn apply(&mut self, batch: Batch) -> Result<bool, RequestError> {
+        if !batch.previous.is_empty() {
+            return self.shared.apply(batch).await;
+        }
+        self.log.project(Query::all(), &mut self.shared, as_report(None)).await.map(|()| false)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn projection_that_hangs_gives_up_its_lock() {
+    let log = Log::start("").await;
+    log.append("placed", &[]).await;
+    let mut model = HungModel { log: log.client.clone(), shared: MemoryModel::default() };
+    let projection =
+        log.client.project(Query::all(), &mut model, as_report(Some(Duration::from_millis(100))));
+    tokio::time::timeout(TIMEOUT, projection).await.unwrap().unwrap();
+    assert_eq!(model.shared.entries.len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn each_update_of_a_resumed_watch_is_a_state_that_existed() {
+    let log = Log::start("rules: [{category: t, keepLast: 1}]").await;
+    let table = log.client.table("t");
+    let row = |number: u32, amount: &'static str| table.entry(&number.to_string(), amount);
+    let after = table.put("0", "100", None).await.unwrap();
+    // Several pages of transfers, of which only the last account is not deleted.
+    for number in 0..400 {
+        let close = NewEntry::tombstone(format!("t:{number}"), Tombstone::Delete);
+        let padding = std::iter::repeat_n(table.entry("padding", "0"), 4);
+        let transfers = [row(number, "40"), row(number + 1, "60"), close, row(number + 1, "100")];
+        log.client
+            .append_entries(padding.chain(transfers).collect(), AppendOptions::default())
+            .await
+            .unwrap();
+    }
+    let (mut updates, mut copy) = (table.watch_after("", after), BTreeMap::from([("0".to_owned(), 100)]));
+    while !copy.contains_key("400") {
+        let update = tokio::time::timeout(TIMEOUT, updates.try_next()).await.unwrap().unwrap().unwrap();
+        let TableEvent::Changes(changes) = update.event else { panic!("{update:?}") };
+        for change in changes {
+            match change {
+                RowChange::Put(row) => {
+                    copy.insert(row.key, str::from_utf8(&row.value).unwrap().parse().unwrap())
+                }
+                RowChange::Delete { key, .. } => copy.remove(&key),
+            };
+        }
+        assert_eq!(copy.values().sum::<u32>(), 100, "at {}", update.through);
+    }
+    // Once the tombstones are purged, it can only deliver all rows.
+    log.purge().await;
+    let update = table.watch_after("", after).try_next().await.unwrap().unwrap();
+    assert!(matches!(update.event, TableEvent::Snapshot(rows) if rows.len() == 2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn consumer_stops_at_the_redaction_of_an_entry_that_it_has_passed() {
+    let log = Log::start("").await;
+    let consume = async |query: Option<Query>, retained_only| {
+        let options =
+            SubscribeOptions { query, retained_only, until: Until::Tail, ..SubscribeOptions::default() };
+        let entries = log.client.subscribe_with(Start::Consumer("search".into()), options).await?;
+        entries.map_ok(|entry| entry.index).try_collect::<Vec<_>>().await
+    };
+    log.client.consumers().register("search").await.unwrap();
+    log.append("address", &["order:4", "user:17"]).await;
+    log.client.stream("user:17").erase(None).await.unwrap();
+    log.purge().await;
+    let orders = || Some(Query::category("order"));
+    assert_eq!(consume(orders(), false).await.unwrap(), [1], "it gets the entry redacted in the first place");
+
+    log.client.consumers().advance("search", 1).await.unwrap();
+    for query in [None, orders(), Some(Query::types(["address"]))] {
+        let error = consume(query, false).await.unwrap_err().to_string();
+        assert!(
+            error.contains("COMPACTED") && error.contains("(1)") && error.contains("consumer to 3"),
+            "{error}"
+        );
+    }
+    assert!(consume(orders(), true).await.unwrap().is_empty());
+    assert!(consume(Some(Query::category("cart")), false).await.unwrap().is_empty());
+    log.client.consumers().advance("search", 3).await.unwrap();
+    assert!(consume(orders(), false).await.unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn export_that_has_missed_a_tombstone_fails() {
+    let (log, export) = (Log::start("").await, "admin export --format parquet --to lake");
+    log.append("added", &["cart:1"]).await;
+    // A deletion from before the first export is no loss.
+    log.purge().await;
+    (0..2).for_each(|_| log.run(export));
+    log.client.stream("cart:1").erase(None).await.unwrap();
+    log.purge().await;
+    assert!(stderr(&log.try_run(export)).contains("export into a new directory"));
+    log.run(&format!("{export} --retained-only"));
+    log.run(export);
 }

@@ -10,6 +10,7 @@ use crate::watch::Reconnecting;
 use crate::{AppendError, Client, Consistency, EventStream, NewEntry, RequestError};
 use batch::service;
 use bytes::Bytes;
+use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use std::collections::BTreeMap;
 use std::time::SystemTime;
@@ -72,6 +73,16 @@ pub enum TableEvent {
     Stale,
     /// The watch works again after [`TableEvent::Stale`]. What it has missed follows.
     Resumed,
+}
+
+/// An event of [`Table::watch_after`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TableUpdate {
+    /// What to apply to the copy.
+    pub event: TableEvent,
+    /// The copy is then the table at this index. Store it with the copy, and pass it as `after` to resume.
+    pub through: u64,
 }
 
 /// A table. The row with the key `K` in the table `T` is the last entry of the stream `T:K`.
@@ -195,17 +206,31 @@ impl Table {
     /// Streams the rows whose keys begin with `prefix`, then their changes. The stream reconnects by itself, and ends after
     /// a final error.
     pub fn watch(&self, prefix: &str) -> BoxStream<'static, Result<TableEvent, RequestError>> {
-        let request = WatchTableRequest { table: self.name.clone(), prefix: prefix.to_owned(), after: None };
+        Box::pin(self.watch_after(prefix, None).map_ok(|update| update.event))
+    }
+
+    /// As [`Table::watch`], for a copy that outlives the watch. With `after`, it begins with the changes after that index, or with
+    /// all rows if the log no longer has those changes.
+    pub fn watch_after(
+        &self,
+        prefix: &str,
+        after: impl Into<Option<u64>>,
+    ) -> BoxStream<'static, Result<TableUpdate, RequestError>> {
+        let (after, position) = (after.into(), String::new());
+        let request =
+            WatchTableRequest { table: self.name.clone(), prefix: prefix.to_owned(), after, position };
         let watcher = Watcher {
             table: self.clone(),
             request,
             messages: Reconnecting::new(),
             incomplete: Vec::new(),
             complete: None,
-            is_stale: None,
+            is_stale: after.map(|_| false),
+            through: after.unwrap_or_default(),
         };
         Box::pin(futures::stream::try_unfold(watcher, |mut watcher| async move {
-            Ok(Some((watcher.next().await?, watcher)))
+            let event = watcher.next().await?;
+            Ok(Some((TableUpdate { event, through: watcher.through }, watcher)))
         }))
     }
 }
@@ -221,6 +246,8 @@ struct Watcher {
     complete: Option<TableEvent>,
     /// What the caller was last told; `None` before the first snapshot.
     is_stale: Option<bool>,
+    /// The index of the last event with rows that the caller has got.
+    through: u64,
 }
 
 impl Watcher {
@@ -234,6 +261,7 @@ impl Watcher {
             }
             if let Some(event) = self.complete.take() {
                 self.is_stale.get_or_insert(false);
+                self.through = self.request.after.unwrap_or_default();
                 return Ok(event);
             }
             let channel = &self.table.client.channels.requests;
@@ -244,7 +272,7 @@ impl Watcher {
                 Ok(None) => self.incomplete.clear(),
                 Err(error) if error.reason == Reason::Compacted && has_begun => {
                     self.incomplete.clear();
-                    self.request.after = None;
+                    (self.request.after, self.request.position) = (None, String::new());
                 }
                 Err(error) => return Err(error),
             }
@@ -252,10 +280,14 @@ impl Watcher {
     }
 
     /// Returns the event that a message completes.
-    fn accept(&mut self, WatchTableResponse { rows, through }: WatchTableResponse) -> Option<TableEvent> {
+    fn accept(
+        &mut self,
+        WatchTableResponse { rows, through, position }: WatchTableResponse,
+    ) -> Option<TableEvent> {
         self.incomplete.extend(rows);
         let through = through?;
         self.table.client.not_before(through);
+        self.request.position = position;
         let rows = std::mem::take(&mut self.incomplete);
         let has_snapshot = self.request.after.replace(through).is_some();
         if has_snapshot {

@@ -83,20 +83,23 @@ fn write_entries(text: &mut Vec<u8>, entries: &[Entry], position: &str) -> io::R
     Ok(())
 }
 
-/// Sends an event for each row. The id of a progress event is `INDEX@LOG`, so that no client resumes in a restored log.
+/// Sends an event for each row. The id of a progress event is `INDEX@POSITION`, so that no client resumes in a restored log.
 pub(super) async fn watch_table(service: &Arc<Service>, request: ApiRequest) -> ApiResult {
     let mut watch: WatchTableRequest = request.message(None)?;
-    if let Some((index, log)) = last_event_id(&request)? {
-        if !log.is_empty() {
-            log_id::check(&service.shared, log)?;
-        }
+    if let Some((index, position)) = last_event_id(&request)? {
+        // A member of 0.5.0 gives out the log id instead, and a client may hold that across an upgrade.
+        watch.position = match position.parse() {
+            Ok(log) => log_id::check_id(&service.shared, log).map(|()| String::new())?,
+            Err(_) => position.to_owned(),
+        };
         watch.after = Some(index.ok_or_else(invalid_event_id)?);
     }
-    let log = log_id::log_id(&service.shared).ok_or_else(|| log_id::no_log_failure(&service.shared))?;
-    Ok(response(service.watch_table(&request.context, watch).await?, move |message| {
+    Ok(response(service.watch_table(&request.context, watch).await?, |message| {
         let mut text = String::from_iter(message.rows.iter().map(data));
         match message.through {
-            Some(through) => text.push_str(&progress_event(&format!("{through}@{log}"), through)),
+            Some(through) => {
+                text.push_str(&progress_event(&format!("{through}@{}", message.position), through))
+            }
             None => text.push_str(HEARTBEAT),
         }
         text.into()

@@ -29,13 +29,15 @@ pub(super) async fn export(
         "entries up to index {} were lost with a history file: --retained-only exports what remains",
         lost.0
     );
+    dataset.check_purge(tail.state.history().last_purged_tombstone().0, retained_only).await?;
     let tombstones = find_tombstones(archive, &tail, after).await?;
     let mut push = async |(index, LogEntry { time, entry }): (Index, LogEntry)| {
         let Some(entry) = tombstones.view(index, entry).filter(|entry| index > after && !entry.is_system())
         else {
             return Ok(());
         };
-        dataset.push(&client_entry(index, LogEntry { time, entry })).await
+        let is_full = dataset.push(&client_entry(index, LogEntry { time, entry }))?;
+        if is_full { dataset.store_file().await } else { Ok(()) }
     };
     for file in manifest.files_in(Range { after, through }) {
         let (reader, _dir) = download(archive, file, LocalCopy::Whole).await?;

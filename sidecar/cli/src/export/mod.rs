@@ -51,7 +51,7 @@ pub(crate) struct Options {
     /// The branch, if the archive has forked; `backup list` shows them.
     #[arg(long, value_name = "ID", requires = "archive")]
     branch: Option<BranchId>,
-    /// Export the entries that remain, also if a history file is lost and no administrator has accepted that.
+    /// Export the entries that remain, also if tombstones were purged since the last run, or a history file is lost.
     #[arg(long, requires = "to")]
     retained_only: bool,
     /// The summary: text for people, json for programs.
@@ -142,6 +142,7 @@ async fn export_running_log(
     let bounds = client.bounds(Consistency::Linearizable).await?;
     let extent = Extent { log, first: bounds.first_index, last: bounds.last_index };
     let mut dataset = Dataset::open(to, extent, file_bytes).await?;
+    dataset.check_purge(client.last_purged_tombstone().await?, retained_only).await?;
     if dataset.exported() < extent.last {
         // An export accepts the gaps of retention, but not those of a lost file.
         let has_gaps = dataset.exported() + 1 < extent.first;
@@ -151,10 +152,19 @@ async fn export_running_log(
         let options = ReadOptions { retained_only: retained_only || has_gaps, ..ReadOptions::default() };
         let mut entries = std::pin::pin!(client.read(dataset.exported() + 1, options));
         while let Some(entry) = entries.try_next().await?.filter(|entry| entry.index <= extent.last) {
-            dataset.push(&entry).await?;
+            if dataset.push(&entry)? {
+                store_file(&client, &mut dataset, retained_only).await?;
+            }
         }
+        store_file(&client, &mut dataset, retained_only).await?;
     }
     dataset.finish().await
+}
+
+/// A purge may have overtaken the read. The next run could not tell, once a file has passed the missing tombstone.
+async fn store_file(client: &Client, dataset: &mut Dataset, retained_only: bool) -> anyhow::Result<()> {
+    dataset.check_purge(client.last_purged_tombstone().await?, retained_only).await?;
+    dataset.store_file().await
 }
 
 /// A subscription from the first retained entry accepts every gap except a loss.

@@ -51,6 +51,15 @@ pub struct FeedGap {
     pub can_rebuild: bool,
 }
 
+impl FeedGap {
+    pub(super) fn new(history: &History, names: &Footprint, through: Index) -> FeedGap {
+        let gaps = &history.removals.gaps;
+        let can_rebuild = !gaps.has_removed_by_rule(names)
+            && history.missing_match(names).max(gaps.lost_through) == Index(0);
+        FeedGap { through, can_rebuild }
+    }
+}
+
 impl Feed {
     /// The highest index that the watermarks cannot rule out, if the feed continues after `cursor`. Only then is [`Feed::find_gap`] needed.
     pub fn possible_gap(&self, history: &History, names: &Footprint, cursor: Index) -> Option<Index> {
@@ -93,10 +102,45 @@ impl Feed {
                 .may_exist_without_marker()?
                 .then_some(marker);
         }
-        let gaps = &history.removals.gaps;
-        let can_rebuild = !gaps.has_removed_by_rule(&names)
-            && history.missing_match(&names).max(gaps.lost_through) == Index(0);
-        Ok(missed.map(|through| FeedGap { through, can_rebuild }))
+        Ok(missed.map(|through| FeedGap::new(history, &names, through)))
+    }
+
+    /// The plain deletions after this index hide nothing from the feed, whose connection began when the log ended at `began_at`.
+    ///
+    /// A reader that keeps a copy would otherwise get only a part of an append, if a stream of the other part was deleted before the
+    /// reader got there.
+    pub fn deletions_through(&self, began_at: Index) -> Index {
+        match self {
+            Feed { is_consumer: true, .. } => self.token.deletions,
+            Feed { has_notices: true, .. } => began_at,
+            _ => Index(u64::MAX),
+        }
+    }
+
+    /// The first index at which the last entries that the feed has delivered are again a state that the log has had, after it has
+    /// read on from `cursor`, at `read_point`.
+    ///
+    /// Suppose that entry 5 moves money from the row `a` to the row `b`, and that `b` is deleted or replaced at 9. A feed that comes
+    /// later may get only the debit, and has a consistent copy again at 9.
+    pub fn consistent_from(
+        &self,
+        history: &History,
+        names: &Footprint,
+        cursor: Index,
+        began_at: Index,
+        read_point: Index,
+    ) -> Index {
+        let deleted = history.deletions.last.min(self.deletions_through(began_at));
+        inject!(WatchMissesDeletions, deleted = Index(0));
+        let hidden = deleted.max(history.removals.last_erasure).min(read_point);
+        let has_lost_entries =
+            cursor < history.manifest.last_changed && cursor < history.changed_match(names);
+        inject!(WatchMissesRewrites, has_lost_entries = false);
+        if has_lost_entries {
+            hidden.max(history.min_state_index()).max(history.purging_through())
+        } else {
+            hidden
+        }
     }
 
     /// Records that the feed has delivered all up to `cursor`, with the redactions that the markers there report.

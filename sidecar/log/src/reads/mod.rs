@@ -6,9 +6,11 @@
 //! | `state_token` | whether a client's cached state is still valid |
 //! | `moment` | how all pages of a read show the same state |
 //! | `snapshot`, `feed` | whether a reader that is behind can continue |
+//! | `coverage` | whether a projection has passed entries that its new query selects |
 //! | `evidence` | what the log still shows of the removals that concern one query |
 //! | `stream_cache` | recently loaded streams |
 
+mod coverage;
 mod evidence;
 mod feed;
 mod moment;
@@ -18,6 +20,7 @@ mod state_filter;
 mod state_token;
 pub mod stream_cache;
 
+pub use coverage::Coverage;
 pub use feed::{Feed, FeedGap, ResumeToken, whole_appends};
 pub use moment::Moment;
 pub use snapshot::{Reset, Snapshot};

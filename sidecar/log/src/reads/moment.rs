@@ -4,13 +4,14 @@
 //! moment. The reader carries both from page to page, so any member can continue, and nothing is pinned.
 
 use super::evidence::{Redactions, any_erasure, has_match, has_witnesses};
-use super::source::Source;
+use super::source::{Source, first_matches};
 use super::state_filter::StreamIndex;
 use crate::encoding;
 use crate::history::{History, Range};
-use crate::query::{Query, QueryItem, TermHash, TermHasher, category_of};
+use crate::query::{Query, QueryItem, TermHash, TermHasher, TermQuery, category_of};
 use crate::retention::{Floor, Floors, Footprint};
 use crate::types::Index;
+use crate::types::retention::Lifetime;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -24,6 +25,8 @@ pub struct Moment {
     pub floors: BTreeMap<TermHash, Index>,
     /// A hash of the rules that hide entries of the query without a floor.
     pub rules: u64,
+    /// True if the last entry of each stream that the query names is known not to have expired by its type.
+    pub has_live_heads: bool,
 }
 
 /// The floors that can hide a match, with the terms of their names.
@@ -43,11 +46,15 @@ fn floors_of<'a>(
     types.chain(categories.map(move |(name, floor)| (hasher.category(name), floor)))
 }
 
+fn can_rise(floor: &Floor) -> bool {
+    matches!(floor.rule, Some(Lifetime::MaxAge(_)))
+}
+
 impl Moment {
     /// The moment of a read at `index`, with the history of that index.
     pub fn new(history: &History, query: &Query, index: Index, hasher: TermHasher) -> Moment {
         let rules = history.removals.gaps.former_rule_match(&Footprint::of(query, hasher)).0;
-        let mut moment = Moment { index, floors: BTreeMap::new(), rules };
+        let mut moment = Moment { index, floors: BTreeMap::new(), rules, has_live_heads: false };
         for (name, floor) in floors_of(&history.removals.floors, query, hasher) {
             if floor.index > Index(0) {
                 moment.floors.insert(name, floor.index);
@@ -58,6 +65,39 @@ impl Moment {
             }
         }
         moment
+    }
+
+    /// Whether a read of several pages needs [`Moment::narrow`], because a floor that concerns its query can rise.
+    pub fn has_rising_floor(history: &History, query: &Query, hasher: TermHasher) -> bool {
+        floors_of(&history.removals.floors, query, hasher).any(|(_, floor)| can_rise(floor))
+    }
+
+    /// Raises each floor as far as it hides no further match of the query. The source ends at this moment, and has its history.
+    ///
+    /// The log records only how far files have dropped the entries of a type or a category, and not whose entries they were. With
+    /// the raised floors, the expiry of another stream's jobs does not look like a loss to a stream that has no such jobs.
+    ///
+    /// # Errors
+    /// The first error of the source.
+    pub fn narrow<S: Source>(mut self, source: &S, query: &Query) -> Result<Moment, S::Error> {
+        inject!(OtherStreamsStopPages, return Ok(self));
+        let (floors, hasher) = (&source.history().removals.floors, source.hasher());
+        let terms = query.terms(hasher);
+        for (name, floor) in floors_of(floors, query, hasher).filter(|(_, floor)| can_rise(floor)) {
+            let unexpired = Range { after: floor.index, through: self.index };
+            let first = first_matches(source, &terms.and(name), unexpired, 1)?.pop();
+            self.floors.insert(name, first.map_or(self.index, Index::previous).max(floor.index));
+        }
+        self.has_live_heads = true;
+        for tag in query.items.iter().flat_map(QueryItem::streams) {
+            let Some(head) = (StreamIndex { source, tag }).last_after(Index(0))? else { continue };
+            let only_head = Range { after: head.previous(), through: head };
+            for (name, _) in floors.types.iter().filter(|(_, floor)| floor.index >= head) {
+                self.has_live_heads &=
+                    !has_match(source, &TermQuery::of(hasher.event_type(name)), only_head)?;
+            }
+        }
+        Ok(self)
     }
 
     fn floor(&self, name: TermHash) -> Index {
@@ -89,7 +129,7 @@ impl Moment {
         let is_overtaken = |(name, floor): (TermHash, &Floor)| {
             let needed_after = self.floor(name).max(after);
             // The gap may be from a former floor of this name, which was discarded.
-            gaps.table.get(name).below_floor.min(floor.index) > needed_after
+            gaps.table.get(name).below_floor.min(floor.index).min(self.index) > needed_after
                 && !gaps.of_items_after(&names, needed_after).is_empty()
         };
         let is_any_overtaken = floors_of(&history.removals.floors, query, hasher).any(is_overtaken);
@@ -155,7 +195,8 @@ impl Moment {
             let stream = StreamIndex { source, tag };
             // A later entry supersedes earlier ones under `keepLast`, and replaces a head that has expired by its type.
             let keeps_last = floors.of_stream(tag).is_some_and(|floor| floor.keep_last().is_some());
-            let can_be_replaced = keeps_last || floors.highest_type_floor() > unread.after;
+            let can_be_replaced =
+                keeps_last || !self.has_live_heads && floors.highest_type_floor() > unread.after;
             if stream.last_tombstone(since)?.is_some()
                 || can_be_replaced && stream.last_after(self.index)?.is_some()
             {

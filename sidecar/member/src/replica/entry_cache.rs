@@ -35,15 +35,18 @@ pub struct Position {
     pub first_tagged: Index,
     /// No later entry up to `index` has one.
     pub last_tagged: Index,
+    /// No entry up to `index` has a later time; `None` if that is unknown.
+    pub time: Option<Time>,
 }
 
 impl Position {
     /// The position at `slot` and `index`, where `system` is the state there or later.
     pub(crate) fn new(slot: Slot, index: Index, system: Option<&SystemState>) -> Position {
         let (first, last) = system.map(|system| system.conflicts().indexed_range()).unwrap_or_default();
+        let time = system.map(SystemState::entry_time);
         match first <= index {
-            true => Position { slot, index, first_tagged: first, last_tagged: last.min(index) },
-            false => Position { slot, index, ..Position::default() },
+            true => Position { slot, index, first_tagged: first, last_tagged: last.min(index), time },
+            false => Position { slot, index, time, ..Position::default() },
         }
     }
 }
@@ -69,6 +72,8 @@ pub struct EntryCache {
     position: watch::Sender<Position>,
     /// The last index that was trimmed from this member's log.
     trimmed: AtomicU64,
+    /// The system's time when the member opened its volume.
+    pub(crate) opened_at: Time,
     /// Set before `position` includes an entry.
     pub(crate) hasher: OnceLock<TermHasher>,
     /// Never older than `position`.
@@ -88,6 +93,7 @@ impl EntryCache {
             state: Mutex::default(),
             position: watch::Sender::new(position),
             trimmed: AtomicU64::new(first.previous().0),
+            opened_at: synod_net::runtime::clock::system_time(),
             hasher: OnceLock::new(),
             history: AppliedHistory::default(),
             max_bytes: budget.recent_entries(),
@@ -180,7 +186,12 @@ impl EntryCache {
                 state.batches.push_back(Batch { slot, first, time, entries });
             }
         }
-        self.position.send_replace(Position::new(slot, index, system));
+        let (former, mut position) = (self.position(), Position::new(slot, index, system));
+        // The positions of readers contain the time, and must not change while the log has no new entry.
+        if index == former.index {
+            position.time = former.time;
+        }
+        self.position.send_replace(position);
     }
 
     /// Whether the cache has this applied entry.

@@ -441,14 +441,16 @@ class TailRequest(_message.Message):
     def __init__(self, consistency: _Optional[_Union[Consistency, _Mapping]] = ...) -> None: ...
 
 class TailResponse(_message.Message):
-    __slots__ = ("last_index", "first_index", "position")
+    __slots__ = ("last_index", "first_index", "position", "last_purged_tombstone")
     LAST_INDEX_FIELD_NUMBER: _ClassVar[int]
     FIRST_INDEX_FIELD_NUMBER: _ClassVar[int]
     POSITION_FIELD_NUMBER: _ClassVar[int]
+    LAST_PURGED_TOMBSTONE_FIELD_NUMBER: _ClassVar[int]
     last_index: int
     first_index: int
     position: str
-    def __init__(self, last_index: _Optional[int] = ..., first_index: _Optional[int] = ..., position: _Optional[str] = ...) -> None: ...
+    last_purged_tombstone: int
+    def __init__(self, last_index: _Optional[int] = ..., first_index: _Optional[int] = ..., position: _Optional[str] = ..., last_purged_tombstone: _Optional[int] = ...) -> None: ...
 
 class ListStreamsRequest(_message.Message):
     __slots__ = ("category", "after", "limit", "consistency", "position")

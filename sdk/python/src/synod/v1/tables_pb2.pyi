@@ -71,19 +71,23 @@ class ListRowsResponse(_message.Message):
     def __init__(self, rows: _Optional[_Iterable[_Union[Row, _Mapping]]] = ..., next: _Optional[str] = ..., through: _Optional[int] = ..., position: _Optional[str] = ...) -> None: ...
 
 class WatchTableRequest(_message.Message):
-    __slots__ = ("table", "prefix", "after")
+    __slots__ = ("table", "prefix", "after", "position")
     TABLE_FIELD_NUMBER: _ClassVar[int]
     PREFIX_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
     table: str
     prefix: str
     after: int
-    def __init__(self, table: _Optional[str] = ..., prefix: _Optional[str] = ..., after: _Optional[int] = ...) -> None: ...
+    position: str
+    def __init__(self, table: _Optional[str] = ..., prefix: _Optional[str] = ..., after: _Optional[int] = ..., position: _Optional[str] = ...) -> None: ...
 
 class WatchTableResponse(_message.Message):
-    __slots__ = ("rows", "through")
+    __slots__ = ("rows", "through", "position")
     ROWS_FIELD_NUMBER: _ClassVar[int]
     THROUGH_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
     rows: _containers.RepeatedCompositeFieldContainer[Row]
     through: int
-    def __init__(self, rows: _Optional[_Iterable[_Union[Row, _Mapping]]] = ..., through: _Optional[int] = ...) -> None: ...
+    position: str
+    def __init__(self, rows: _Optional[_Iterable[_Union[Row, _Mapping]]] = ..., through: _Optional[int] = ..., position: _Optional[str] = ...) -> None: ...

@@ -1,15 +1,21 @@
 //! The two forms of a condition, which the core knows as one: a query and an index.
 
 use crate::position::{Position, QueryHash};
+use crate::service::read::consistency;
 use synod_log::limits;
 use synod_log::value::Append;
 use synod_member::failure::{self, Result};
 use synod_member::replica::shared::Shared;
 use synod_proto::v1::{Condition, Query};
+use tokio::time::Instant;
 
 /// Replaces `stream` by `fail_if`, and `position` by `after`. Returns the position of the cached state on which the caller has
 /// decided, if any.
-pub(super) fn resolve(shared: &Shared, conditions: &mut [Condition]) -> Result<Option<Position>> {
+pub(super) async fn resolve(
+    shared: &Shared,
+    conditions: &mut [Condition],
+    deadline: Instant,
+) -> Result<Option<Position>> {
     if conditions.len() > limits::CONDITIONS {
         return Err(failure::invalid(format!("an append has at most {} `conditions`", limits::CONDITIONS)));
     }
@@ -35,6 +41,11 @@ pub(super) fn resolve(shared: &Shared, conditions: &mut [Condition]) -> Result<O
             ));
         }
         let Some(position) = position else { continue };
+        let handle = shared.handle();
+        // After a rollback, the condition would not be checked against the entries that have replaced the reader's.
+        if position.time_before_restart(&handle).is_some() {
+            Box::pin(consistency::catch_up(&handle, &position, deadline)).await?;
+        }
         if condition.version.is_none() {
             condition.after = position.through().0;
         } else if position.state_token == 0 {

@@ -41,7 +41,8 @@ impl Service {
     ) -> Result<PreparedAppend> {
         // First, so that the rate also limits the work for appends that are rejected.
         context.charge_request(RateClass::General).await?;
-        let cached_read = conditions::resolve(&self.shared, &mut append.request.conditions)?;
+        let cached_read =
+            conditions::resolve(&self.shared, &mut append.request.conditions, context.deadline).await?;
         if let Some(remote) = &context.remote {
             remote.scope_append(&mut append)?;
         }

@@ -1,20 +1,15 @@
 //! Whether the state that a replica has was built from this log. After a restore or a rollback, its index would mean other entries.
 
 use crate::log_id;
-use crate::service::read::consistency;
-use std::time::Duration;
-use synod_files::index::Direction;
-use synod_log::history::Range;
+use crate::service::read::{consistency, rollback};
 use synod_log::{Index, Time};
 use synod_member::failure::{self, Result};
-use synod_member::replica::driver::{Handle, PageSize};
-use synod_member::replica::log_view::with_view;
 use synod_member::replica::shared::Shared;
 use synod_proto::v1::{Failure, Reason, StoredPosition};
 use tokio::time::Instant;
 
 /// Some languages store a time in milliseconds.
-const TIME_PRECISION: Duration = Duration::from_millis(1);
+const TIME_PRECISION_MICROS: u64 = 1_000;
 
 /// Fails with `OTHER_LOG` unless the log has what the state at `applied` was built from.
 pub(super) async fn check(
@@ -35,9 +30,8 @@ pub(super) async fn check(
     let Some(time) = stored.and_then(|stored| stored.time.as_ref()).and_then(synod_proto::micros) else {
         return Ok(());
     };
-    // Times never decrease along a log, so a later time at or before the position was appended after a rollback.
-    let in_log = last_time(&handle, applied, deadline).await?;
-    if in_log.is_some_and(|in_log| Duration::from_micros(in_log.0.saturating_sub(time)) >= TIME_PRECISION) {
+    let latest = Time(time.saturating_add(TIME_PRECISION_MICROS - 1));
+    if rollback::has_later_entry(&handle, applied, latest, deadline).await? {
         return Err(other_log("the log was rolled back, and has another entry at the position"));
     }
     Ok(())
@@ -48,15 +42,6 @@ fn check_log(shared: &Shared, stored: &str) -> Result<()> {
         Reason::OtherLog | Reason::Invalid => other_log("the position belongs to another log"),
         _ => failure,
     })
-}
-
-/// The time of the last retained entry up to `through`.
-async fn last_time(handle: &Handle, through: Index, deadline: Instant) -> Result<Option<Time>> {
-    let page = with_view(handle, deadline, |view| async move {
-        let range = Range { after: view.history.manifest.empty_through().min(through), through };
-        view.read_range(range, Direction::Backward, PageSize { entries: 1, bytes: 1 }).await
-    });
-    Ok(page.await?.entries.first().and_then(|(_, logged)| logged.time))
 }
 
 fn other_log(cause: &str) -> Box<Failure> {

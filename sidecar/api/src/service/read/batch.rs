@@ -7,7 +7,7 @@ use super::selection::{Mode, Selection};
 use crate::convert;
 use crate::service::scope::Remote;
 use synod_log::history::Range;
-use synod_log::reads::StateFilter;
+use synod_log::reads::{Moment, StateFilter};
 use synod_log::{ClusterId, Index};
 use synod_member::failure::Result;
 use synod_member::replica::driver::{Handle, PageSize};
@@ -151,7 +151,7 @@ impl Batch {
                 match cache.load(remote, stream, page_size(*limit)) {
                     Lookup::Hit(page) => {
                         hit_bytes += page.memory_size();
-                        pages[number] = page.into_response(log, stream);
+                        pages[number] = page.into_response(log, handle, stream);
                     }
                     Lookup::Reserved => is_reserved[number] = true,
                     Lookup::Miss => {}
@@ -195,10 +195,13 @@ impl Batch {
         self.permit = pages::acquire_permit().await;
         let found = self.view.read_batch(candidates, MAX_PAGE.bytes / 2).await.unwrap_or_default();
         for ((request, page), filter) in filtered.iter().zip(found).zip(&filters) {
-            if let Some(page) = page
-                && self.bytes < MAX_PAGE.bytes
+            let Some(page) = page.filter(|_| self.bytes < MAX_PAGE.bytes) else { continue };
+            if !request.is_state || page.through >= self.last {
+                self.serve(request, page, request.is_state.then_some(filter), None);
+            } else if let Ok(moment) =
+                Box::pin(request.selection.moment(&self.view, self.last, deadline)).await
             {
-                self.serve(request, page, request.is_state.then_some(filter));
+                self.serve(request, page, Some(filter), Some(&moment));
             }
         }
         self.read_unfiltered(plain).await;
@@ -241,7 +244,7 @@ impl Batch {
                 bytes: bounds.bytes.min(bytes_left),
             };
             match self.view.read_range(range, direction, bounds).await {
-                Ok(page) => self.serve(&request, page, None),
+                Ok(page) => self.serve(&request, page, None, None),
                 // Further reads from the disk would probably fail too.
                 Err(_) => disk_reads_left = 0,
             }
@@ -255,11 +258,13 @@ impl Batch {
         from <= self.view.history.manifest.sealed_through || !self.view.handle.is_cached(from)
     }
 
+    /// A page of a state has a `moment` if more follow.
     fn serve(
         &mut self,
         Request { number, selection, fills_cache, .. }: &Request,
         page: Page,
         state: Option<&StateFilter>,
+        moment: Option<&Moment>,
     ) {
         let Ok(selected) = selection.select(&self.view, page.entries, state) else { return };
         let first = selection.first_in(&self.view);
@@ -272,7 +277,7 @@ impl Batch {
         self.bytes += entries.iter().map(memory_size).sum::<usize>();
         let more = page.through < self.last;
         let end = match state {
-            Some(_) => selection.state_position(&self.view, page.through, more, None, self.last),
+            Some(_) => selection.state_position(&self.view, page.through, more, moment, self.last),
             None => selection.feed_position(&self.view, page.through, self.last),
         };
         self.pages[*number] = ReadResponse {
@@ -283,7 +288,7 @@ impl Batch {
             through: page.through.min(self.last).0,
             more,
             cacheable: state_token != 0,
-            position: end.with_state_token(state_token).into_text(self.log),
+            position: end.with_state_token(state_token).into_text(self.log, &self.view.handle),
         };
     }
 }

@@ -1,5 +1,6 @@
 //! The requested freshness of a response (docs: design/protocol.md, "Leases and reads").
 
+use super::rollback;
 use crate::position::Position;
 use std::time::Duration;
 use synod_member::failure::{self, Result, ensure_active};
@@ -43,7 +44,8 @@ pub(crate) async fn read_point(
     Ok((handle, last))
 }
 
-/// Waits until this member has all that the reader with this position has seen, and returns the last applied index.
+/// Waits until this member has all that the reader with this position has seen, and returns the last applied index. Fails if the
+/// log has lost some of that.
 pub(crate) async fn catch_up(handle: &Handle, position: &Position, deadline: Instant) -> Result<Index> {
     let mut last = handle.position().index;
     if last < position.reached() {
@@ -53,6 +55,13 @@ pub(crate) async fn catch_up(handle: &Handle, position: &Position, deadline: Ins
         let message = format!(
             "the log ends at index {last}, before this `position`: its volumes were rolled back. Rebuild what was read from it"
         );
+        return Err(failure::rejected(Reason::OtherLog, message).into());
+    }
+    if let Some(time) = position.time_before_restart(handle)
+        && Box::pin(rollback::has_later_entry(handle, position.reached(), time, deadline)).await?
+    {
+        let message = "the log has other entries than the reader with this `position` has got: its volumes were rolled back. \
+                       Rebuild what was read from it";
         return Err(failure::rejected(Reason::OtherLog, message).into());
     }
     Ok(last)

@@ -58,7 +58,7 @@ impl List {
         }
         Ok(Position::of_page(index, &self.moment, index, hasher)
             .with_query(self.query_hash)
-            .into_text(self.log))
+            .into_text(self.log, &self.handle))
     }
 }
 

@@ -39,7 +39,7 @@ impl CachedPage {
     }
 
     /// The response, with a [placeholder](codec::encoded_page) for its entries.
-    pub(super) fn into_response(self, log: ClusterId, stream: &str) -> ReadResponse {
+    pub(super) fn into_response(self, log: ClusterId, handle: &Handle, stream: &str) -> ReadResponse {
         let CachedPage { encoded, last, state_token } = self;
         ReadResponse {
             entries: vec![codec::encoded_page(encoded)],
@@ -47,7 +47,7 @@ impl CachedPage {
             position: Position::new(last, last)
                 .with_query(QueryHash::of_stream(stream))
                 .with_state_token(state_token)
-                .into_text(log),
+                .into_text(log, handle),
             cacheable: state_token != 0,
             next: last.next().0,
             first_index: 1,

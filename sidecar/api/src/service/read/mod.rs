@@ -10,6 +10,7 @@ pub(crate) mod page_read;
 pub(crate) mod pages;
 mod redactions;
 pub(crate) mod requests;
+pub(super) mod rollback;
 pub(super) mod rows;
 pub(crate) mod selection;
 mod start;

@@ -131,7 +131,7 @@ impl PageRead {
             let permit = acquire_permit().await;
             let mut cache = CacheReader::new(handle);
             match cache.load(remote, tag, self.bounds) {
-                Lookup::Hit(page) => return Ok((page.into_response(self.log, tag), permit)),
+                Lookup::Hit(page) => return Ok((page.into_response(self.log, handle, tag), permit)),
                 Lookup::Reserved => self.fills_cache = true,
                 Lookup::Miss => {}
             }
@@ -234,6 +234,14 @@ impl PageRead {
         self.page(&view.without_deletions_after(moment.index), Some(&filter), last).await.map(Ok)
     }
 
+    /// A token speaks for the whole stream. A snapshot may have tags that deletions have taken since, so it gets none then.
+    fn continues_token(&self, view: &ReadView, state_token: u64) -> bool {
+        self.position.as_ref().is_some_and(|earlier| {
+            earlier.state_token == state_token
+                && (self.moment.is_some() || !view.history.may_have_changed(state_token, earlier.seen()))
+        })
+    }
+
     async fn page(
         &self,
         view: &ReadView,
@@ -272,6 +280,10 @@ impl PageRead {
             _ => through,
         };
         let mut position = match state {
+            Some(_) if has_more && self.moment.is_none() => {
+                let moment = Box::pin(selection.moment(view, tail, self.deadline)).await?;
+                selection.state_position(view, reached, has_more, Some(&moment), tail)
+            }
             Some(_) => selection.state_position(view, reached, has_more, self.moment.as_ref(), tail),
             None => selection.feed_position(view, reached, tail),
         };
@@ -283,12 +295,7 @@ impl PageRead {
             loads::fill(view, tag, &page.entries, last);
         }
         let state_token = stream.map_or(0, |tag| loads::state_token(view, tag, &page.entries));
-        // The token speaks for the whole stream. A snapshot may have tags that deletions have taken since, so it gets none then.
-        let is_continued = |earlier: &Position| {
-            earlier.state_token == state_token
-                && (self.moment.is_some() || !view.history.may_have_changed(state_token, earlier.seen()))
-        };
-        if *from == Index(1) || self.position.as_ref().is_some_and(is_continued) {
+        if *from == Index(1) || self.continues_token(view, state_token) {
             position = position.with_state_token(state_token);
         }
         let response = ReadResponse {
@@ -299,7 +306,7 @@ impl PageRead {
             through: through.0,
             more: has_more,
             cacheable: position.state_token != 0,
-            position: position.into_text(self.log),
+            position: position.into_text(self.log, &view.handle),
         };
         Ok((response, permit))
     }

@@ -6,13 +6,18 @@ use std::collections::BTreeMap;
 use synod_log::Index;
 use synod_log::query::{Query, TermHash};
 use synod_log::value::{Entry, LogEntry};
+use synod_member::failure;
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::{ReadError, ReadView, with_view};
+use synod_proto::v1::{self, Failure, Reason};
 use tokio::time::Instant;
 
 /// A message ends before the next marker once the markers have listed this many entries. One step of the follow-up lists at most a
 /// thousand tags, which bounds the size of a marker's entries.
 const MAX_LISTED: usize = 64;
+
+/// The number of indexes that an error names.
+const MAX_NAMED: usize = 32;
 
 /// Redacted entries by index, each with its marker and the term of its type.
 type Listed = BTreeMap<Index, (Entry, TermHash)>;
@@ -27,6 +32,16 @@ pub(super) struct Redactions {
 impl Redactions {
     pub(super) fn new(first: Index, began_at: Index) -> Redactions {
         Redactions { first, began_at }
+    }
+
+    /// Shortens a page that ends at `through`, so that it has either only markers or none.
+    pub(super) fn separate_markers(entries: &mut Vec<(Index, LogEntry)>, through: &mut Index) {
+        let is_marker = |(_, logged): &(Index, LogEntry)| logged.entry.redacted_stream().is_some();
+        let begins_with_marker = entries.first().is_some_and(is_marker);
+        if let Some(length) = entries.iter().position(|entry| is_marker(entry) != begins_with_marker) {
+            *through = entries[length].0.previous();
+            entries.truncate(length);
+        }
     }
 
     /// Takes the markers out of a page that ends at `through`, which it may shorten. Returns what they list.
@@ -72,6 +87,21 @@ impl Redactions {
         }
         Ok(redacted)
     }
+}
+
+/// The error of a consumer that has reached the markers of these entries, which end at `through`.
+pub(super) fn consumer_failure(redacted: &[v1::Entry], through: Index) -> Box<Failure> {
+    let mut indexes =
+        Vec::from_iter(redacted.iter().take(MAX_NAMED).map(|entry| entry.index.to_string())).join(", ");
+    if redacted.len() > MAX_NAMED {
+        indexes = format!("{indexes} and {} more", redacted.len() - MAX_NAMED);
+    }
+    let message = format!(
+        "an erasure has redacted entries that this consumer has passed ({indexes}): remove what you have copied from them, and \
+         advance the consumer to {}. A projection gets such entries in `redact`. If the consumer keeps no copy, set `retained_only`",
+        through.0
+    );
+    Failure { can_reload: Some(false), ..failure::rejected(Reason::Compacted, message) }.into()
 }
 
 /// The matches among the first of these entries, and the number that were examined.

@@ -138,9 +138,14 @@ impl Service {
         let _permit = self.read_permit(context)?;
         let (handle, last) =
             consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
-        let position = Position::of_tail(last, new_feed(&ReadView::new(&handle), last))
-            .into_text(log_id::current(&self.shared)?);
-        Ok(TailResponse { last_index: last.0, first_index: handle.first_index().0, position })
+        let view = ReadView::new(&handle);
+        Ok(TailResponse {
+            last_index: last.0,
+            first_index: handle.first_index().0,
+            position: Position::of_tail(last, new_feed(&view, last))
+                .into_text(log_id::current(&self.shared)?, &handle),
+            last_purged_tombstone: Some(view.history.last_purged_tombstone().0).filter(|index| *index > 0),
+        })
     }
 }
 
@@ -161,7 +166,9 @@ fn subscribed(context: &RequestContext, request: &SubscribeRequest) -> Result<Se
         ));
     }
     let query = convert::stream_or_query(request.stream.clone(), request.query.clone())?;
-    let selection =
+    let mut selection =
         Selection::requested(context.remote.as_ref(), query, Mode::new(mode, request.retained_only)?)?;
+    selection.stops_at_redactions =
+        !request.consumer.is_empty() && selection.mode == Mode::Default && mode != ReadMode::Changes;
     Ok(selection.with_notices(matches!(mode, ReadMode::Changes | ReadMode::Raw)))
 }

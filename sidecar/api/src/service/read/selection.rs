@@ -57,6 +57,8 @@ pub(crate) struct Selection {
     pub(super) mode: Mode,
     /// Whether it also gets the entries of [`Query::matches_notice`], or if it is raw, those of [`Query::may_be_changed_by`].
     pub(super) has_notices: bool,
+    /// Whether it is a consumer that cannot be sent redactions, and so gets an error instead.
+    pub(super) stops_at_redactions: bool,
     /// What a feed has seen, if it must learn of later removals.
     pub(super) feed: Option<Feed>,
     /// Set if it limits the categories that the reader may see.
@@ -74,6 +76,7 @@ impl Selection {
             query,
             mode,
             has_notices: false,
+            stops_at_redactions: false,
             feed: None,
             query_hash: QueryHash::default(),
             names_streams: true,
@@ -83,6 +86,15 @@ impl Selection {
 
     pub(crate) fn with_notices(self, has_notices: bool) -> Selection {
         Selection { has_notices: has_notices && (self.mode != Mode::Raw || self.is_filtered()), ..self }
+    }
+
+    pub(crate) fn with_hash(self, query_hash: QueryHash) -> Selection {
+        Selection { query_hash, ..self }
+    }
+
+    /// Whether it is a projection or a watch, which keeps a copy of its entries.
+    pub(super) fn keeps_copy(&self) -> bool {
+        self.has_notices && self.mode != Mode::Raw
     }
 
     /// Validates and authorizes a request.
@@ -111,7 +123,7 @@ impl Selection {
             Some(hasher) if self.has_notices && self.mode == Mode::Raw => {
                 self.terms.get_or_init(|| self.query.terms(hasher).with_all_tombstones())
             }
-            Some(hasher) if self.has_notices => {
+            Some(hasher) if self.has_notices || self.stops_at_redactions => {
                 self.terms.get_or_init(|| self.query.terms(hasher).with_notices())
             }
             Some(hasher) => self.terms.get_or_init(|| self.query.terms(hasher).with_tombstones()),
@@ -130,7 +142,7 @@ impl Selection {
     }
 
     /// The names in the query. Only for a log that has had entries, and so has its hash function.
-    fn footprint(&self, view: &ReadView) -> &Footprint {
+    pub(super) fn footprint(&self, view: &ReadView) -> &Footprint {
         self.footprint.get_or_init(|| Footprint::of(&self.query, view.handle.hasher()))
     }
 
@@ -224,7 +236,23 @@ impl Selection {
         Position::of_feed(through, token).with_query(self.query_hash).with_end(last)
     }
 
-    /// The same for a state. `moment` is that of the first page, unless this is the first.
+    /// The moment of a read of a state at `last`, which has more than one page.
+    pub(super) async fn moment(
+        &self,
+        view: &ReadView,
+        last: Index,
+        deadline: Instant,
+    ) -> Result<Moment, ReadError> {
+        let hasher = view.handle.hasher();
+        let moment = Moment::new(&view.history, &self.query, last, hasher);
+        if !Moment::has_rising_floor(&view.history, &self.query, hasher) {
+            return Ok(moment);
+        }
+        let query = self.query.clone();
+        view.search(last, deadline, move |source| moment.narrow(source, &query)).await
+    }
+
+    /// The position after a page of a state. `moment` is that of the first page, unless there is only one.
     pub(super) fn state_position(
         &self,
         view: &ReadView,
@@ -233,16 +261,9 @@ impl Selection {
         moment: Option<&Moment>,
         last: Index,
     ) -> Position {
-        let hasher = view.handle.hasher();
         let position = match moment {
-            _ if !has_more => Position::new(through, moment.map_or(last, |moment| moment.index)),
-            Some(moment) => Position::of_page(through, moment, last, hasher),
-            None => Position::of_page(
-                through,
-                &Moment::new(&view.history, &self.query, last, hasher),
-                last,
-                hasher,
-            ),
+            Some(moment) if has_more => Position::of_page(through, moment, last, view.handle.hasher()),
+            _ => Position::new(through, moment.map_or(last, |moment| moment.index)),
         };
         position.with_query(self.query_hash).with_end(last)
     }
@@ -328,12 +349,14 @@ impl Selection {
             entries.retain(|(_, LogEntry { entry, .. })| {
                 self.query.matches(entry) || self.query.may_be_changed_by(entry)
             });
-        } else if self.has_notices {
+        } else if self.has_notices || self.stops_at_redactions {
             // A reader that began after a redaction has never had the payload.
             let erasures = self.feed.unwrap_or_default().token.erasures;
             entries.retain(|(_, LogEntry { entry, .. })| match entry.redacted_stream() {
                 Some(_) => entry.redacted_by() > erasures && self.query.matches_notice(entry),
-                None if self.is_filtered() => self.query.matches(entry) || self.query.matches_notice(entry),
+                None if self.is_filtered() => {
+                    self.query.matches(entry) || self.has_notices && self.query.matches_notice(entry)
+                }
                 None => !entry.is_system(),
             });
         } else if self.is_filtered() {

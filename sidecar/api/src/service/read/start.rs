@@ -3,15 +3,15 @@
 use super::selection::{Mode, Selection, new_feed};
 use super::{consistency, time_search};
 use crate::position::Position;
-use synod_log::reads::ResumeToken;
+use synod_log::reads::{Coverage, ResumeToken};
 use synod_log::{Index, Time};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
-use synod_member::replica::log_view::ReadView;
+use synod_member::replica::log_view::{ReadView, with_view};
 use synod_member::replica::shared::Shared;
 use synod_proto::Timestamp;
 use synod_proto::v1::subscribe_request::{End, Start};
-use synod_proto::v1::{Reason, Resource, SubscribeRequest};
+use synod_proto::v1::{Failure, Reason, Resource, SubscribeRequest};
 use tokio::time::Instant;
 
 /// The result of [`resolve`].
@@ -22,6 +22,8 @@ pub(super) struct Beginning {
     pub(super) last: Index,
     /// Entries before this time are skipped.
     pub(super) not_before: Option<Time>,
+    /// Empty unless the reader keeps a copy.
+    pub(super) coverage: Coverage,
 }
 
 #[derive(Clone, Copy)]
@@ -55,6 +57,7 @@ pub(super) async fn resolve(
     if selection.has_notices && ends_at_tail {
         wait_for_markers(&handle, deadline).await?;
     }
+    let coverage = resolve_coverage(&handle, selection, position.as_ref(), deadline).await?;
     let consumer = find_consumer(&handle, &request).await?;
     // The state may be ahead of what readers see.
     let last = handle.position().index.max(consumer.map_or(Index(0), |consumer| consumer.position));
@@ -86,7 +89,47 @@ pub(super) async fn resolve(
             feed.token.deletions.max(if starts_over { last } else { consumer.registered_at });
         feed.is_consumer = true;
     }
-    Ok(Beginning { next, last, not_before })
+    Ok(Beginning { next, last, not_before, coverage })
+}
+
+/// What a projection has asked for, once it continues with this query. Fails if its position has passed matches of the query
+/// without getting them.
+async fn resolve_coverage(
+    handle: &Handle,
+    selection: &Selection,
+    position: Option<&Position>,
+    deadline: Instant,
+) -> Result<Coverage> {
+    let query = &selection.query;
+    if !selection.keeps_copy() {
+        return Ok(Coverage::default());
+    }
+    let Some(position) = position else { return Ok(Coverage::of(query)) };
+    let (coverage, cursor) = (position.coverage(query, selection.query_hash), position.through());
+    let continued = coverage.continued_with(query, cursor);
+    if cursor == Index(0) || coverage.includes(query) {
+        return Ok(continued);
+    }
+    let search = |view: ReadView| {
+        let (coverage, query) = (coverage.clone(), query.clone());
+        async move {
+            let last = view.state_index(view.handle.position().index)?;
+            view.search(last, deadline, move |source| coverage.find_gap(source, &query, cursor)).await
+        }
+    };
+    let Some(gap) = with_view(handle, deadline, search).await? else { return Ok(continued) };
+    let advice = match (gap.can_rebuild, selection.mode) {
+        (true, _) => {
+            "discard what it has built, and begin again from index 1. A read model with `reset` does so by itself"
+        }
+        (false, Mode::RetainedOnly) => return Ok(continued),
+        (false, _) => {
+            "the log cannot rebuild what it has built. To continue without those entries, set `retained_only`"
+        }
+    };
+    let message =
+        format!("the query now selects entries that this reader has passed with another query: {advice}");
+    Err(Failure { can_reload: Some(gap.can_rebuild), ..failure::rejected(Reason::Compacted, message) }.into())
 }
 
 /// What the subscriber has got before, if anything. With a position, the request's start becomes an index.
@@ -95,10 +138,9 @@ fn resolve_position(
     selection: &Selection,
     request: &mut SubscribeRequest,
 ) -> Result<Option<Position>> {
-    // A projection keeps its position through a release that adds a type to its query.
-    let is_projection = selection.has_notices && selection.mode != Mode::Raw;
-    let position =
-        Position::parse(shared, &request.position, || (!is_projection).then_some(selection.query_hash))?;
+    // A release may change the query of a projection: see `resolve_coverage`.
+    let required_hash = || (!selection.keeps_copy()).then_some(selection.query_hash);
+    let position = Position::parse(shared, &request.position, required_hash)?;
     let from = if let Some(Start::From(from)) = request.start { from } else { 0 };
     let Some(position) = position else {
         // A client that continues at an index has the earlier entries, and must learn if later ones are gone.

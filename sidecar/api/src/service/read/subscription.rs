@@ -1,8 +1,8 @@
 //! Subscriptions: entries from a position on, then new ones as they are applied.
 
 use super::pages::{self, MAX_PAGE, PAGE, PagePermit};
-use super::redactions::Redactions;
-use super::selection::{Mode, Selection};
+use super::redactions::{self, Redactions};
+use super::selection::Selection;
 use super::start::{self, Beginning};
 use super::time_search;
 use crate::log_id;
@@ -11,7 +11,7 @@ use crate::service::permits::Permit;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::history::Range;
-use synod_log::reads::whole_appends;
+use synod_log::reads::{Coverage, whole_appends};
 use synod_log::value::LogEntry;
 use synod_log::{ClusterId, Index, Time};
 use synod_member::failure::{self, Result, ensure_active};
@@ -49,6 +49,12 @@ pub(crate) struct Subscription {
     format: Format,
     log: ClusterId,
     redactions: Redactions,
+    coverage: Coverage,
+    /// The last index at the start of the subscription, and at its latest read.
+    began_at: Index,
+    read_point: Index,
+    /// Set for the watch of a table: see [`Feed::consistent_from`](synod_log::reads::Feed::consistent_from).
+    consistent_from: Option<Index>,
     /// `through` of the last message.
     reported: Index,
     /// The last requested index.
@@ -115,7 +121,7 @@ impl Subscription {
         failure::ensure_not_moved(&shared)?;
         let (handle, log) = (shared.handle(), log_id::current(&shared)?);
         let end = request.end;
-        let Beginning { next, last, not_before } =
+        let Beginning { next, last, not_before, coverage } =
             Box::pin(start::resolve(&shared, request, &mut selection, deadline)).await?;
         let until = match end {
             None => None,
@@ -129,6 +135,10 @@ impl Subscription {
         Ok(Subscription {
             _tail_reader: handle.tail_reader(),
             redactions: Redactions::new(next, last),
+            coverage,
+            began_at: last,
+            read_point: last,
+            consistent_from: None,
             positions: handle.watch(),
             summary: handle.watch_summary(),
             shared,
@@ -147,6 +157,32 @@ impl Subscription {
         })
     }
 
+    /// Makes [`Subscription::is_consistent`] work, and sends a message as soon as that becomes true.
+    pub(crate) fn with_consistency(self) -> Subscription {
+        Subscription { consistent_from: Some(Index(0)), ..self }
+    }
+
+    /// Whether the last entries of the streams, as delivered so far, are a state that the log has had.
+    pub(crate) fn is_consistent(&self) -> bool {
+        self.awaited_consistency().is_none()
+    }
+
+    fn awaited_consistency(&self) -> Option<Index> {
+        self.consistent_from.filter(|index| *index > self.reported)
+    }
+
+    /// Accounts for what may have been hidden or removed among the entries since the last message.
+    fn update_consistency(&mut self) {
+        let Some((known, feed)) = self.consistent_from.zip(self.selection.feed) else { return };
+        if self.next.previous() > self.reported {
+            let view = ReadView::new(&self.handle);
+            let names = self.selection.footprint(&view);
+            let index =
+                feed.consistent_from(&view.history, names, self.reported, self.began_at, self.read_point);
+            self.consistent_from = Some(known.max(index));
+        }
+    }
+
     /// The next message; `None` at the requested end.
     pub(crate) async fn message(&mut self) -> Result<Option<Message>> {
         loop {
@@ -159,10 +195,14 @@ impl Subscription {
                 let event = Event::CaughtUp(CaughtUp { last_index: last.0 });
                 return Ok(Some(self.notice(Some(event))));
             }
+            if self.awaited_consistency().is_some_and(|index| self.next > index) {
+                return Ok(Some(self.notice(None)));
+            }
             match self.next_step().await {
                 // Boxed, so that an idle subscription does not carry the state of a read.
                 Step::Read(through) => {
                     failure::ensure_not_moved(&self.shared)?;
+                    self.read_point = self.read_point.max(through);
                     match Box::pin(self.read(self.until.map_or(through, |until| until.min(through)))).await {
                         Ok(None) => {}
                         Ok(message) => return Ok(message),
@@ -205,6 +245,7 @@ impl Subscription {
         if let Some(feed) = self.selection.feed.as_mut().filter(|feed| feed.has_notices) {
             feed.advance(&self.handle.applied_history().read().history, self.next.previous());
         }
+        self.update_consistency();
         (self.reported, self.last_message) = (self.next.previous(), Instant::now());
         SubscribeResponse {
             entries,
@@ -214,7 +255,8 @@ impl Subscription {
                 .with_end(self.handle.position().index)
                 .with_query(self.selection.query_hash)
                 .with_start_time(self.not_before)
-                .into_text(self.log),
+                .with_coverage(&self.coverage)
+                .into_text(self.log, &self.handle),
             event,
         }
     }
@@ -238,6 +280,9 @@ impl Subscription {
             batch = self.batch(range, deadline) => batch?,
             () = self.shared.stopped() => return Err(failure::stopping().into()),
         };
+        if self.selection.stops_at_redactions && !redacted.is_empty() {
+            return Err(redactions::consumer_failure(&redacted, searched));
+        }
         self.next = searched.next();
         if let Some(time) = self.not_before {
             entries.retain(|entry| time_search::is_at_or_after(entry, time));
@@ -264,7 +309,11 @@ impl Subscription {
         }
         let (mut entries, mut through, permit) = Box::pin(self.whole_appends(range, deadline)).await?;
         let mut redacted = Vec::new();
-        if self.selection.has_notices && self.selection.mode != Mode::Raw {
+        if self.selection.stops_at_redactions {
+            // The consumer gets all entries before its error, and none after it.
+            Redactions::separate_markers(&mut entries, &mut through);
+        }
+        if self.selection.keeps_copy() || self.selection.stops_at_redactions {
             let listed = Redactions::take_markers(&mut entries, &mut through);
             redacted = Box::pin(self.redactions.read(
                 &self.selection,
@@ -323,23 +372,22 @@ impl Subscription {
         Ok((page.entries, page.through, permit))
     }
 
-    /// A consumer still gets the entries that were deleted after its registration.
+    /// The view without the deletions that hide nothing from this reader.
     fn own_view(&self, view: ReadView) -> ReadView {
-        match self.selection.feed {
-            Some(feed) if feed.is_consumer => view.without_deletions_after(feed.token.deletions),
-            _ => view,
-        }
+        let view = if self.selection.keeps_copy() { view.at(self.read_point) } else { view };
+        view.without_deletions_after(self.selection.feed.unwrap_or_default().deletions_through(self.began_at))
     }
 
     /// Waits until there is something to do. With a query, the tag index wakes the subscription only for a possible match.
     async fn next_step(&mut self) -> Step {
         let progress_interval = self.progress_interval();
         let may_progress = self.selection.is_filtered() || self.has_progress();
+        let awaited_consistency = self.awaited_consistency();
         let Subscription { handle, next, selection, .. } = self;
         let terms = selection.terms(handle);
         let watch = (!terms.matches_all()).then(|| handle.tag_index().watch(terms, next.previous()));
         // The end of the subscription, and of its catching up, must be reported even if nothing matches.
-        let bound = self.until.into_iter().chain(self.catching_up).min();
+        let bound = self.until.into_iter().chain(self.catching_up).chain(awaited_consistency).min();
         let step = tokio::select! {
             biased;
             () = self.shared.stopped() => Step::Stopping,

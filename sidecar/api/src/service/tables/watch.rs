@@ -2,7 +2,7 @@
 
 use super::at_least;
 use crate::log_id;
-use crate::position::Position;
+use crate::position::{Position, QueryHash};
 use crate::service::permits::Permit;
 use crate::service::read::consistency;
 use crate::service::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
@@ -38,10 +38,19 @@ struct Watcher {
     context: RequestContext,
     table: String,
     prefix: String,
-    /// The subscription has delivered every change up to this index.
-    position: Index,
+    /// Identifies the table and the prefix in a position.
+    query_hash: QueryHash,
+    /// The index of the list.
+    listed_at: Index,
+    /// Where the last message of the subscription has ended, if the copy is the table at that index.
+    end: Option<(u64, String)>,
     /// Changes that did not fit the last message.
     unsent: Vec<Row>,
+}
+
+fn response(rows: Vec<Row>, end: Option<(u64, String)>) -> WatchTableResponse {
+    let (through, position) = end.unzip();
+    WatchTableResponse { rows, through, position: position.unwrap_or_default() }
 }
 
 impl Watcher {
@@ -50,15 +59,13 @@ impl Watcher {
             Phase::Listing { after, position, permit } => {
                 let ListRowsResponse { rows, next, through, position } =
                     Box::pin(self.list(after, position)).await?;
-                self.position = Index(through);
+                self.listed_at = Index(through);
                 if !next.is_empty() {
-                    return Ok((
-                        WatchTableResponse { rows, through: None },
-                        Phase::Listing { after: next, position, permit },
-                    ));
+                    return Ok((response(rows, None), Phase::Listing { after: next, position, permit }));
                 }
-                let phase = self.subscribe(Position::new(self.position, self.position), permit).await?;
-                Ok((WatchTableResponse { rows, through: Some(through) }, phase))
+                let position = self.text_of(Position::new(self.listed_at, self.listed_at))?;
+                let phase = self.subscribe(position.clone(), permit).await?;
+                Ok((response(rows, Some((through, position))), phase))
             }
             Phase::Following(mut subscription) => {
                 if self.unsent.is_empty() {
@@ -66,9 +73,8 @@ impl Watcher {
                 }
                 let rest = self.unsent.split_off(rows::page_length(&self.unsent));
                 let rows = std::mem::replace(&mut self.unsent, rest);
-                let message =
-                    WatchTableResponse { rows, through: self.unsent.is_empty().then_some(self.position.0) };
-                Ok((message, Phase::Following(subscription)))
+                let end = self.end.take_if(|_| self.unsent.is_empty());
+                Ok((response(rows, end), Phase::Following(subscription)))
             }
         }
     }
@@ -81,7 +87,7 @@ impl Watcher {
             after,
             position,
             limit: u32::MAX,
-            consistency: Some(at_least(self.position)),
+            consistency: Some(at_least(self.listed_at)),
         };
         self.context.deadline = Instant::now() + self.service.shared.handle().extend(PAGE_TIMEOUT);
         loop {
@@ -95,23 +101,30 @@ impl Watcher {
         }
     }
 
-    async fn subscribe(&self, position: Position, permit: Permit) -> Result<Phase> {
-        let position = position.into_text(log_id::current(&self.service.shared)?);
+    fn text_of(&self, position: Position) -> Result<String> {
+        let shared = &self.service.shared;
+        Ok(position.with_query(self.query_hash).into_text(log_id::current(shared)?, &shared.handle()))
+    }
+
+    async fn subscribe(&self, position: String, permit: Permit) -> Result<Phase> {
         let request = SubscribeRequest { position, ..SubscribeRequest::default() };
-        let selection = rows::selection(format!("{}:*", self.table), Mode::Default)?.with_notices(true);
+        let selection = rows::selection(format!("{}:*", self.table), Mode::Default)?
+            .with_notices(true)
+            .with_hash(self.query_hash);
         let (shared, deadline) = (self.service.shared.clone(), self.context.deadline);
         let subscription = Subscription::begin(shared, request, selection, Format::Entries, permit, deadline);
-        Ok(Phase::Following(Box::new(subscription.await?)))
+        Ok(Phase::Following(Box::new(subscription.await?.with_consistency())))
     }
 
     async fn receive(&mut self, subscription: &mut Subscription) -> Result<()> {
         let message = subscription.message().await?.ok_or_else(failure::stopping)?.response;
         // A redacted row keeps its version, so the change cannot be sent as a row.
         if message.redacted.iter().any(|entry| self.keys(entry).next().is_some()) {
-            let message = "an erasure has redacted rows: discard the copy, and watch without `after`";
+            let message =
+                "an erasure has redacted rows: discard the copy, and watch without `after` and `position`";
             return Err(failure::rejected(Reason::Compacted, message).into());
         }
-        self.position = Index(message.through);
+        self.end = subscription.is_consistent().then_some((message.through, message.position));
         self.unsent = message.entries.iter().flat_map(|entry| self.changes(entry)).collect();
         Ok(())
     }
@@ -137,26 +150,32 @@ impl Service {
     pub(crate) async fn watch_table(
         self: &Arc<Self>,
         context: &RequestContext,
-        WatchTableRequest { table, prefix, after }: WatchTableRequest,
+        WatchTableRequest { table, prefix, after, position }: WatchTableRequest,
     ) -> Result<ResponseStream<WatchTableResponse>> {
-        context.check_table(&table, &prefix)?;
+        let query_hash = QueryHash::of_stream(&context.check_table(&table, &prefix)?);
         synod_member::failure::ensure_not_moved(&self.shared)?;
         let permit = self.subscriber_permit(context)?;
-        let position = match after {
-            Some(after) => Index(after.min(u64::MAX - 1)),
-            None => consistency::read_point(&self.shared, None, context.deadline).await?.1,
-        };
-        let watcher = Watcher {
+        let has_position = Position::parse(&self.shared, &position, || Some(query_hash))?.is_some();
+        let mut watcher = Watcher {
             service: self.clone(),
             context: context.clone(),
             table,
             prefix,
-            position,
+            query_hash,
+            listed_at: Index(0),
+            end: None,
             unsent: Vec::new(),
         };
         let phase = match after {
-            Some(_) => watcher.subscribe(Position::of_index(position), permit).await?,
-            None => Phase::Listing { after: String::new(), position: String::new(), permit },
+            _ if has_position => watcher.subscribe(position, permit).await?,
+            Some(after) => {
+                let position = Position::of_index(Index(after.min(u64::MAX - 1)));
+                watcher.subscribe(watcher.text_of(position)?, permit).await?
+            }
+            None => {
+                watcher.listed_at = consistency::read_point(&self.shared, None, context.deadline).await?.1;
+                Phase::Listing { after: String::new(), position: String::new(), permit }
+            }
         };
         let messages = futures::stream::try_unfold((watcher, phase), |(mut watcher, phase)| async move {
             let (message, phase) = watcher.next(phase).await?;

@@ -551,6 +551,11 @@ impl Handle {
         self.0.recovered_index
     }
 
+    /// The wall-clock time at which the member opened its volume.
+    pub fn opened_at(&self) -> synod_paxos::Time {
+        synod_net::runtime::clock::with_dev_offset(self.0.cache.opened_at)
+    }
+
     /// Registers a client that waits for new entries.
     pub fn tail_reader(&self) -> TailReader {
         TailReader { _counted: self.0.tail_readers.subscribe() }

@@ -3,7 +3,7 @@
 use super::removal::{HOUR, category, jobs_expire, query, shared_job};
 use super::*;
 use synod_log::history::Range;
-use synod_log::reads::{Feed, Moment, Reset};
+use synod_log::reads::{Coverage, Feed, Moment, Reset};
 use synod_log::retention::Footprint;
 
 #[test]
@@ -134,4 +134,90 @@ fn a_redaction_outlives_the_expiry_of_its_entry() {
     assert_eq!(log.stored_through(4), [2, 3]);
     let queries = [query(&[], "b:1"), query(&["x"], "b:1"), query(&[], "b:2")];
     assert_eq!(queries.map(|query| log.check_snapshot(&query, 3)), [Some(Reset::Expired), None, None]);
+}
+
+#[test]
+fn a_load_outlasts_the_expiry_of_other_streams_jobs() {
+    let mut log = Log::with_rules(&[jobs_expire()]);
+    for (event_type, tag) in [("x", "a:1"), ("x", "a:2"), ("job", "a:2"), ("x", "a:1"), ("x", "a:2")] {
+        log.append(event(event_type, tag));
+    }
+    let loads = ["a:1", "a:2"].map(|tag| {
+        let query = query(&[], tag);
+        let moment = Moment::new(log.state.history(), &query, Index(5), log.state.hasher());
+        let Ok(moment) = moment.narrow(&log.view(), &query);
+        (moment, query)
+    });
+    log.append(event("x", "a:1"));
+    log.age(2 * HOUR);
+    log.seal();
+    assert_eq!(log.stored_through(5), [1, 2, 4, 5]);
+    let (read, unread) =
+        (Range { after: Index(0), through: Index(2) }, Range { after: Index(2), through: Index(5) });
+    let results =
+        loads.map(|(moment, query)| moment.can_continue(&log.view(), &query, read, unread, Index(5)));
+    assert_eq!(results, [Ok(true), Ok(false)]);
+}
+
+#[test]
+fn a_release_continues_a_projection_unless_its_entries_were_passed() {
+    let mut log = Log::with_rules(&[]);
+    let (old, new) = (query(&["placed"], "a:*"), query(&["placed", "refunded"], "a:*"));
+    let has_gap = |log: &Log, coverage: &Coverage, query| {
+        let Ok(gap) = coverage.find_gap(&log.view(), query, log.state.last_index());
+        gap.is_some()
+    };
+    log.append(event("placed", "a:1"));
+    assert!(!has_gap(&log, &Coverage::of(&old), &new), "the added type has no entries");
+    log.append(event("refunded", "a:1"));
+    assert!(has_gap(&log, &Coverage::of(&old), &new));
+    assert!(!has_gap(&log, &Coverage::of(&query(&[], "a:*")), &new), "the query is narrower");
+
+    let rolled_back = Coverage::of(&new).continued_with(&old, Index(2));
+    log.append(event("placed", "a:1"));
+    assert!(!has_gap(&log, &rolled_back, &new), "the new release has got the only refund");
+    log.append(event("refunded", "a:1"));
+    assert_eq!([&old, &new].map(|query| has_gap(&log, &rolled_back, query)), [false, true]);
+}
+
+/// A cart is deleted every six hours, for a month. Returns the hours at which a purge has ended, and whether one has overtaken a
+/// consumer that runs once in so many hours.
+fn purges_beside_a_consumer(format_level: u32, period: u32) -> (Vec<u32>, bool) {
+    let (mut log, mut purges, mut cursor) = (Log::at_level(format_level), Vec::new(), Index(0));
+    let set = |index| Operation::Consumer(ConsumerOperation::Set { name: "report".into(), index });
+    log.apply(set(cursor)).unwrap();
+    let consumer = Feed { is_consumer: true, ..log.feed(0) };
+    for hour in (6..=30 * 24).step_by(6) {
+        let (tag, purged) = (format!("a:{hour}"), log.state.history().manifest.purged_through);
+        log.append(event("x", &tag));
+        log.append(tombstone(&tag, SystemEntryKind::Delete));
+        for wait in [5 * HOUR, HOUR] {
+            log.age(wait);
+            log.seal();
+        }
+        purges.extend((log.state.history().manifest.purged_through > purged).then_some(hour));
+        assert!(log.state.history().deletions.pending < 28, "a deletion has waited for a week");
+        if log.gap(consumer, "a:*", cursor.0).is_some() {
+            return (purges, true);
+        }
+        if hour % period == 0 {
+            cursor = log.state.last_index();
+            log.apply(set(cursor)).unwrap();
+        }
+    }
+    (purges, false)
+}
+
+#[test]
+fn an_automatic_purge_spares_a_consumer_that_keeps_up() {
+    for period in [24, 60, 78, 84] {
+        let (purges, is_overtaken) = purges_beside_a_consumer(Settings::FORMAT_LEVEL, period);
+        assert!(!is_overtaken && purges.len() >= 4, "every {period} hours: {purges:?}");
+        assert!(purges.windows(2).all(|pair| pair[1] - pair[0] >= 21), "{purges:?}");
+    }
+    assert!(purges_beside_a_consumer(Settings::FORMAT_LEVEL, 240).1, "a deadline outranks a consumer");
+    assert!(
+        purges_beside_a_consumer(Settings::PARTIAL_PURGE_LEVEL - 1, 24).1,
+        "older members take all deletions"
+    );
 }

@@ -31,7 +31,7 @@ fn changes(log: &LogView<'_>) -> (u64, u64) {
 impl PagedLoad {
     pub(super) fn new(log: &LogView<'_>, model: &RemovalModel, tag: String) -> PagedLoad {
         let (query, last) = (query_of(vec![tag], Vec::new()), log.through());
-        let moment = Moment::new(log.history(), &query, last, HASHER);
+        let Ok(moment) = Moment::new(log.history(), &query, last, HASHER).narrow(log, &query);
         PagedLoad {
             unread: model.streams.matches(&query.items[0].tags, &[]),
             query,

@@ -1,13 +1,15 @@
-//! Readers of the reference replica: loads, snapshots and projections. They use the real decisions of a member's read path, and most
-//! of them are slow, so that entries expire and files change between two of their requests.
+//! Readers of the reference replica: loads, snapshots, projections and watches. They use the real decisions of a member's read path,
+//! and most of them are slow, so that entries expire and files change between two of their requests.
 
 mod checks;
 mod loads;
 mod projections;
+mod releases;
+mod watches;
 
 pub(super) use checks::{load, missing_through, query_of};
 
-use super::removal::RemovalModel;
+use super::removal::{Record, RemovalModel};
 use super::transition::Transition;
 use crate::coverage::{Case, Coverage};
 use crate::random::Random;
@@ -15,7 +17,9 @@ use crate::violation::Violation;
 use checks::check_load;
 use loads::{PagedLoad, Snapshot};
 use projections::Projection;
+use releases::Releases;
 use synod_log::Index;
+use watches::Watch;
 
 /// For each reader of a kind: in how many of a thousand transitions it makes a request.
 const RATES: [u64; 8] = [2, 4, 4, 8, 15, 30, 60, 200];
@@ -26,6 +30,8 @@ pub(super) struct ReadModel {
     loads: [Option<PagedLoad>; RATES.len()],
     snapshots: [Option<Snapshot>; RATES.len()],
     projections: [Option<Projection>; RATES.len()],
+    watches: [Option<Watch>; RATES.len()],
+    releases: [Option<Releases>; RATES.len()],
 }
 
 impl ReadModel {
@@ -39,7 +45,7 @@ impl ReadModel {
         let random = &mut Random::new(self.transitions << 20 ^ step.after.last_index().0);
         if matches!(step.history_operation(), Some(synod_log::value::HistoryOperation::AcceptLoss(_))) {
             // The administrator has spoken for the readers that are behind.
-            (self.loads, self.snapshots, self.projections) = Default::default();
+            (self.loads, self.snapshots, self.projections, self.watches) = Default::default();
         }
         // The names in one entry make queries that have matches.
         let Some(sample) =
@@ -90,6 +96,36 @@ impl ReadModel {
             if !self.projections[number].get_or_insert(new).advance(step.log, model, limit)? {
                 coverage.count_case(Case::ProjectionReset);
                 self.projections[number] = None;
+            }
+        }
+        self.check_copies(step, model, sample, &tag, random)
+    }
+
+    /// Advances the watches, and the projections of two releases.
+    fn check_copies(
+        &mut self,
+        step: &Transition<'_>,
+        model: &RemovalModel,
+        sample: &Record,
+        tag: &str,
+        random: &mut Random,
+    ) -> Result<(), Violation> {
+        for ((watch, releases), rate) in self.watches.iter_mut().zip(&mut self.releases).zip(RATES) {
+            if !random.chance(rate) {
+                continue;
+            }
+            let limit = random.one_of(&[1, 3, 10, 30, usize::MAX]);
+            let open = watch.get_or_insert_with(|| Watch::new(step.log, model, tag));
+            if !open.advance(step.log, model, limit, random.chance(300))? {
+                *watch = None;
+            }
+            if releases.is_none() {
+                *releases = random.pick(model.after(Index(0))).and_then(|other| Releases::new(sample, other));
+            }
+            if let Some(running) = releases
+                && !running.advance(step.log, model, limit, random.chance(500))?
+            {
+                *releases = None;
             }
         }
         Ok(())
