@@ -13,6 +13,7 @@ import pytest
 from support import DAY, HOUR, age_until, eventually, free_port, wait_for_purge
 
 from synod import Aggregate, CompactedError, Condition, NewEntry, Query, SynodError
+from synod._batcher import Batcher
 from synod.machine import Machine, Replica
 from synod.testing import Cluster
 
@@ -137,6 +138,33 @@ def test_a_release_can_add_a_type_to_a_projection(log):
     (model := Total()).catch_up(log, Query(types=["paid"]))
     log.append("-3", type="refunded")
     assert model.catch_up(log, Query(types=["paid", "refunded"])) == 7
+
+
+def test_a_type_that_an_old_pod_has_passed_is_not_skipped(log):
+    log.append("-3", type="refunded")
+    log.append("10", type="paid")
+    (model := Total()).catch_up(log, Query(types=["paid"]))
+    model.reset = None
+    with pytest.raises(CompactedError, match="another query"):
+        model.catch_up(log, Query(types=["paid", "refunded"]))
+    del model.reset
+    assert (model.catch_up(log, Query(types=["paid", "refunded"])), model.resets) == (7, 1)
+
+
+@retention({"types": ["ping"], "maxAge": "1m"})
+def test_a_long_stream_is_folded_while_the_jobs_of_another_expire(synod_cluster, log, monkeypatch):
+    def after_a_job_has_expired(batcher, request, *rest):
+        if "order:long" in str(request.query):
+            positions.append(request.position)
+            log.append_many([NewEntry("", type=name, tags=["order:other"]) for name in ("ping", "done")])
+            age_until(synod_cluster, lambda: not list(log.read(query=Query(types=["ping"]))))
+        return page(batcher, request, *rest)
+
+    fill(log, (NewEntry("x", tags=["order:long"]) for _ in range(2_000)))
+    page, positions = Batcher.page, []
+    monkeypatch.setattr(Batcher, "page", after_a_job_has_expired)
+    assert log.stream("order:long").fold(COUNT).state == 2_000
+    assert len(positions) > 1 and positions.count("") == 1, "it has several pages, and has not begun again"
 
 
 def test_a_stream_is_followed_from_its_version_after_another_was_purged(synod_cluster, log):

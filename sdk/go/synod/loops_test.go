@@ -177,3 +177,29 @@ func TestClusterHasSettingsAndAdvancesItsTime(t *testing.T) {
 		orPanic(client.Append(ctx, []byte("after the session has expired")))
 	}
 }
+
+func TestProjectionThatHangsGivesUpItsLock(t *testing.T) {
+	ctx, client, model := within(t, time.Minute), synodtest.Start(t, 1).Client(0), &memoryModel{}
+	orPanic(client.Stream("a").Append(ctx, nil))
+	hung := model.projection(synod.Tags("a"))
+	hung.HandlerTimeout = 100 * time.Millisecond
+	hung.Apply = func(batch synod.Batch) (bool, error) {
+		if batch.Previous != "" {
+			return model.projection(hung.Query).Apply(batch)
+		}
+		// This call returns only when a second process has had the lock.
+		return false, client.Project(ctx, model.projection(hung.Query), synod.UntilTail())
+	}
+	assertPrints(t, "<nil>", client.Project(ctx, hung, synod.UntilTail()))
+	assertPrints(t, "[1]", model.indexes)
+}
+
+func TestTableWatchResumesAfterAnIndex(t *testing.T) {
+	ctx, client := within(t, time.Minute), synodtest.Start(t, 1).Client(0)
+	orPanic(client.Stream("t:a").Append(ctx, nil))
+	orPanic(client.Stream("t:b").Append(ctx, nil))
+	for update, err := range client.Table("t").WatchAfter(ctx, "", 1) {
+		assertPrints(t, "<nil> false 1 2", err, update.Reset, len(update.Rows), update.Through)
+		break
+	}
+}

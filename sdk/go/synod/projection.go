@@ -20,6 +20,8 @@ const (
 	projectionRetryDelay = 500 * time.Millisecond
 	// projectionReleaseTimeout bounds the release of the lock, which otherwise expires.
 	projectionReleaseTimeout = 5 * time.Second
+	// projectionHandlerTimeout is the default of [Projection.HandlerTimeout].
+	projectionHandlerTimeout = time.Minute
 )
 
 // Batch is what a read model stores in one transaction.
@@ -48,8 +50,11 @@ type Projection struct {
 	// or one that the model never had. If it is nil, the projection stops at a redaction.
 	Redact func(entries []Entry) error
 	// Reset, if set, deletes the data and the position in one transaction if the position is previous, and returns whether
-	// it was. It is called only if the model has missed a removal, and the log can rebuild it.
+	// it was. It is called only if the model has missed a removal or entries of a wider query, and the log can rebuild it.
 	Reset func(previous string) (bool, error)
+	// HandlerTimeout is how long a call of these functions may keep the lock; a minute if it is zero. After that the lock is
+	// released, so that another process can take over. The projection continues when the call has returned.
+	HandlerTimeout time.Duration
 }
 
 // Project keeps a read model up to date until the context ends, or to an end such as [UntilTail]. Once it has started, it
@@ -63,6 +68,8 @@ func (c *Client) Project(ctx context.Context, projection Projection, options ...
 		return err
 	case projection.Position == nil || projection.Apply == nil:
 		return nilArgument("Position or Apply")
+	case projection.HandlerTimeout < 0:
+		return invalid("HandlerTimeout must not be negative")
 	case p.options.mode.has(Raw) || p.options.giveUpAfter != nil:
 		return invalid("Project takes neither Raw nor GiveUpAfter")
 	}
@@ -113,23 +120,37 @@ type projector struct {
 	// stored is the position of the read model, and recorded the index of its consumer.
 	stored   string
 	recorded uint64
+	// release passes on the lock of this attempt, if there is one.
+	release func()
+}
+
+// watch releases the lock if a call of the read model takes too long. Call the result when that has returned.
+func (p *projector) watch() func() bool {
+	release := p.release
+	return time.AfterFunc(cmp.Or(p.HandlerTimeout, projectionHandlerTimeout), func() {
+		slog.Error("synod: the read model has not returned within HandlerTimeout, so another process may take over")
+		release()
+	}).Stop
 }
 
 // attempt holds the lock once. It returns [io.EOF] at the projection's end, and nil if another attempt must follow.
 func (p *projector) attempt(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	p.release = func() {}
 	if p.Consumer != "" {
 		lock, err := p.client.Lock(p.Consumer).Acquire(ctx)
 		if err != nil {
 			return err
 		}
 		context.AfterFunc(lock.Context(), cancel)
-		defer func() {
+		p.release = func() {
+			cancel()
 			release, stop := context.WithTimeout(context.WithoutCancel(ctx), projectionReleaseTimeout)
 			defer stop()
 			_ = lock.Release(release)
-		}()
+		}
+		defer p.release()
 	}
 	err := p.follow(ctx)
 	if failure, ok := err.(*Error); !ok || p.Reset == nil || !canReload(failure) {
@@ -140,13 +161,17 @@ func (p *projector) attempt(ctx context.Context) error {
 	if err := p.register(ctx, true); err != nil {
 		return err
 	}
+	defer p.watch()()
 	_, err = p.Reset(p.stored)
 	return fromModel(err)
 }
 
 func (p *projector) follow(ctx context.Context) (err error) {
 	// Only now: the previous holder of the lock has moved the position.
-	if p.stored, err = p.Position(); err != nil {
+	returned := p.watch()
+	p.stored, err = p.Position()
+	returned()
+	if err != nil || ctx.Err() != nil {
 		return fromModel(err)
 	}
 	if err := p.register(ctx, p.stored == ""); err != nil {
@@ -168,6 +193,10 @@ func (p *projector) follow(ctx context.Context) (err error) {
 			slog.Warn("synod: another writer has moved the position of the read model")
 			return nil
 		}
+		if ctx.Err() != nil {
+			// The lock may be lost, and its next holder may have moved the consumer back for a rebuild.
+			return nil
+		}
 		if err := p.advance(ctx, message.GetThrough()); err != nil {
 			return err
 		}
@@ -186,6 +215,7 @@ func (p *projector) request() *synodpb.SubscribeRequest {
 
 // store returns false if another writer came first.
 func (p *projector) store(message *subscribePage) (bool, error) {
+	defer p.watch()()
 	p.client.NotBefore(message.GetThrough())
 	var redacted []Entry
 	for _, entry := range message.GetRedacted() {

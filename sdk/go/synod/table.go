@@ -131,6 +131,8 @@ type TableUpdate struct {
 	Rows []Row
 	// Stale: the member is unreachable or cut off from the leader, so the copy may be out of date until the next update.
 	Stale bool
+	// Through is the index at which the copy is then the table. Store it with the copy, and pass it to [Table.WatchAfter].
+	Through uint64
 }
 
 // ApplyTo updates a copy of the table, which must not be nil.
@@ -150,22 +152,36 @@ func (u TableUpdate) ApplyTo(values map[string][]byte) {
 // Watch iterates over updates of the keys that begin with prefix, until the context ends. The first has all rows, and so
 // has the next one after the watch fell behind retention. It reconnects by itself. An error is the last element.
 func (t *Table) Watch(ctx context.Context, prefix string) iter.Seq2[TableUpdate, error] {
+	return t.watch(ctx, prefix, nil)
+}
+
+// WatchAfter is like [Table.Watch], for a copy that is the table at the index after. The first update has only the later
+// changes, provided that the log still has them.
+func (t *Table) WatchAfter(ctx context.Context, prefix string, after uint64) iter.Seq2[TableUpdate, error] {
+	return t.watch(ctx, prefix, &after)
+}
+
+func (t *Table) watch(ctx context.Context, prefix string, start *uint64) iter.Seq2[TableUpdate, error] {
 	return func(yield func(TableUpdate, error) bool) {
-		var after *uint64
-		var accepted, isCurrent bool
+		after, accepted := start, start != nil
+		var position string
+		var through uint64
+		var isCurrent bool
 		var rows []Row
 		open := func(ctx context.Context) iter.Seq2[*synodpb.WatchTableResponse, *Error] {
 			rows = nil
-			return messages(ctx, t.client.tables.WatchTable, &synodpb.WatchTableRequest{Table: t.name, Prefix: prefix, After: after})
+			request := &synodpb.WatchTableRequest{Table: t.name, Prefix: prefix, After: after, Position: position}
+			return messages(ctx, t.client.tables.WatchTable, request)
 		}
 		receive := func(message *synodpb.WatchTableResponse) bool {
 			accepted = true
 			if rows = appendRows(rows, message.GetRows()); message.Through == nil {
 				return true
 			}
-			update := TableUpdate{Reset: after == nil, Rows: rows}
-			after, rows = message.Through, nil
-			t.client.NotBefore(*after)
+			through = message.GetThrough()
+			update := TableUpdate{Reset: after == nil, Rows: rows, Through: through}
+			after, position, rows = message.Through, message.GetPosition(), nil
+			t.client.NotBefore(through)
 			isNews := update.Reset || len(update.Rows) > 0 || !isCurrent
 			isCurrent = true
 			return !isNews || yield(update, nil)
@@ -173,12 +189,12 @@ func (t *Table) Watch(ctx context.Context, prefix string) iter.Seq2[TableUpdate,
 		stale := func() bool {
 			isNews := isCurrent
 			isCurrent = false
-			return !isNews || yield(TableUpdate{Stale: true}, nil)
+			return !isNews || yield(TableUpdate{Stale: true, Through: through}, nil)
 		}
 		err := follow(ctx, t.client, cmp.Or(t.validate(), validText("prefix", prefix)), open, receive, stale)
-		// Before any message, it means that the log has lost rows, which another attempt cannot change.
+		// Before any row of a list, it means that the log has lost rows, which another attempt cannot change.
 		for err != nil && err.Reason == ErrCompacted && accepted {
-			after, accepted = nil, false
+			after, position, accepted = nil, "", false
 			err = follow(ctx, t.client, nil, open, receive, stale)
 		}
 		if err != nil {

@@ -142,3 +142,30 @@ def test_the_loops_start_after_retention_has_passed_a_timer(synod_cluster, synod
     with pytest.raises(ZeroDivisionError):
         synod_log.project(QUERY, MemoryModel(apply=lambda _: 1 / 0), **options)
     assert synod_log.consumers.get("report").index == 1
+
+
+def test_a_projection_that_hangs_gives_up_its_lock(synod_log):
+    model = MemoryModel()
+
+    def hang(_):
+        # This call returns only when a second process has had the lock.
+        del model.apply
+        synod_log.project(QUERY, model, consumer="report", until="tail")
+        return False
+
+    model.apply = hang
+    synod_log.stream("a").append("")
+    synod_log.project(QUERY, model, consumer="report", until="tail", handler_timeout=0.1)
+    assert model.indexes == [1]
+
+
+def test_a_table_watch_resumes_after_an_index(synod_log):
+    table = synod_log.table("t")
+    table.put("a", "")
+    with table.watch() as watch:
+        after = watch.next().through
+    for key, expected in [(None, []), ("b", ["b"])]:
+        last = table.put(key, "") if key else after
+        with table.watch(after=after) as watch:
+            update = watch.next()
+        assert (update.reset, [row.key for row in update.rows], update.through) == (False, expected, last)

@@ -53,4 +53,4 @@ export type { ModeOptions, ReadOptions } from "./read.js";
 export type { Leadership, RoleWatch } from "./role.js";
 export type { MissedTicks, Schedule, ScheduleInfo, ScheduleOptions } from "./schedule.js";
 export type { Start, SubscribeOptions, Subscription } from "./subscription.js";
-export type { ListRowsOptions, Row, Table, TableUpdate, TableWatch } from "./table.js";
+export type { ListRowsOptions, Row, Table, TableUpdate, TableWatch, WatchTableOptions } from "./table.js";

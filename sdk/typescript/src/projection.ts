@@ -14,11 +14,11 @@ import {
   warn,
 } from "./errors.js";
 import { FeedBuffer } from "./feed.js";
-import type { Lock } from "./lock.js";
+import type { HeldLock, Lock } from "./lock.js";
 import { encodeQuery, type Query, validateQuery } from "./query.js";
 import { type SubscribeOptions, validateUntil } from "./subscription.js";
 import * as validate from "./validate.js";
-import { now, type Signals, sleep, throwIfAborted } from "./wait.js";
+import { now, type Signals, sleep, throwIfAborted, timer } from "./wait.js";
 import { readMode, toNumber } from "./wire/codec.js";
 import type * as wire from "./wire/messages.js";
 
@@ -30,6 +30,8 @@ const LINGER = 10;
 const RETRY_DELAY = 500;
 /** Milliseconds for releasing the lock, which otherwise expires. */
 const RELEASE_TIMEOUT = 5_000;
+/** The default of `ProjectOptions.handlerTimeout`. */
+const HANDLER_TIMEOUT = 60_000;
 
 /** What a read model stores in one transaction. */
 export interface Batch {
@@ -56,7 +58,7 @@ export interface ReadModel {
   redact?(entries: Entry[]): unknown;
   /**
    * Deletes the data and the position in one transaction if the position is `previous`, and returns whether it was. It is called
-   * only if the model has missed a removal, and the log can rebuild it.
+   * only if the model has missed a removal or entries of a wider query, and the log can rebuild it.
    */
   reset?(previous: string): boolean | Promise<boolean>;
 }
@@ -68,6 +70,11 @@ export interface ProjectOptions extends Pick<SubscribeOptions, "retainedOnly" | 
    * lock of this name, so any number of processes can run it, and one writes. A remote client needs `consume` and `lock`.
    */
   consumer?: string | undefined;
+  /**
+   * Milliseconds for which a call of the model may keep the lock; a minute by default. After that the lock is released, so that
+   * another process can take over. The projection continues when the call has settled.
+   */
+  handlerTimeout?: number | undefined;
   /** Stops the projection, which then rejects with the signal's reason. */
   signal?: AbortSignal | undefined;
 }
@@ -76,6 +83,7 @@ const PROJECT_OPTIONS = {
   consumer: validate.string,
   retainedOnly: validate.boolean,
   until: validateUntil,
+  handlerTimeout: validate.positiveDuration,
   signal: validate.abortSignal,
 };
 
@@ -92,12 +100,9 @@ type Message = Omit<Batch, "previous"> & { redacted: Entry[] };
 /** Wraps an error of the application, which causes neither a retry nor a reset. */
 class ModelError extends Error {}
 
-async function callModel<T>(call: () => T | Promise<T>): Promise<T> {
-  try {
-    return await call();
-  } catch (cause) {
-    throw new ModelError("the read model has failed", { cause });
-  }
+/** If this fails, the lock expires. */
+async function release(lock: HeldLock | undefined): Promise<void> {
+  await lock?.release({ timeout: RELEASE_TIMEOUT }).catch(() => undefined);
 }
 
 /** One call of `project`. Whatever interrupts it, it takes the lock again and continues at the stored position. */
@@ -111,6 +116,8 @@ export class Projection {
   #position = "";
   /** The index of its consumer. */
   #recorded = 0;
+  /** The lock of this attempt. */
+  #lock: HeldLock | undefined;
 
   /** @internal */
   constructor(log: Log, channel: Channel, query: Query, model: ReadModel, options: unknown) {
@@ -144,6 +151,7 @@ export class Projection {
   async #attempt(): Promise<boolean> {
     const { consumer, signal } = this.#options;
     const lock = consumer === undefined ? undefined : await this.#log.lock(consumer).acquire({ signal });
+    this.#lock = lock;
     try {
       return await this.#follow([signal, this.#channel.context.closed, lock?.signal]);
     } catch (error) {
@@ -151,16 +159,32 @@ export class Projection {
       warn(`the read model is out of date, and is rebuilt: ${messageOf(error)}`);
       // From now on the log keeps what the rebuild needs.
       await this.#register(true);
-      validate.boolean(await callModel(() => this.#model.reset?.(this.#position)), "the result of reset");
+      validate.boolean(await this.#callModel(() => this.#model.reset?.(this.#position)), "the result of reset");
       return false;
     } finally {
-      await lock?.release({ timeout: RELEASE_TIMEOUT }).catch(() => undefined);
+      await release(lock);
+    }
+  }
+
+  /** Releases the lock if the call takes too long. */
+  async #callModel<T>(call: () => T | Promise<T>): Promise<T> {
+    const watchdog = timer(this.#options.handlerTimeout ?? HANDLER_TIMEOUT, () => {
+      warn("the read model has not returned within handlerTimeout, so another process may take over");
+      void release(this.#lock);
+    });
+    try {
+      return await call();
+    } catch (cause) {
+      throw new ModelError("the read model has failed", { cause });
+    } finally {
+      clearTimeout(watchdog);
     }
   }
 
   async #follow(signals: Signals): Promise<boolean> {
     // Only now: the previous holder of the lock has moved the position.
-    this.#position = validate.string(await callModel(() => this.#model.position()), "the result of position");
+    this.#position = validate.string(await this.#callModel(() => this.#model.position()), "the result of position");
+    throwIfAborted(signals);
     await this.#register(this.#position === "");
     throwIfAborted(signals);
     const buffer = new FeedBuffer<Message>(signals);
@@ -172,6 +196,8 @@ export class Projection {
           warn("another writer has moved the position of the read model");
           return false;
         }
+        // The next holder of the lock may have begun a rebuild, and moved the consumer back.
+        throwIfAborted(signals);
         await this.#advance(message.through);
       }
       return true;
@@ -207,12 +233,12 @@ export class Projection {
       if (!this.#model.redact) {
         throw outOfDateError("an erasure has redacted entries that the read model may have: add the method redact to it");
       }
-      await callModel(() => this.#model.redact?.(redacted));
+      await this.#callModel(() => this.#model.redact?.(redacted));
     }
     if (message.position === this.#position) return true;
     const batch = { ...message, previous: this.#position };
     this.#position = batch.position;
-    return validate.boolean(await callModel(() => this.#model.apply(batch)), "the result of apply");
+    return validate.boolean(await this.#callModel(() => this.#model.apply(batch)), "the result of apply");
   }
 
   async #register(fromStart: boolean): Promise<void> {

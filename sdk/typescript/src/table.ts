@@ -34,9 +34,12 @@ export class TableUpdate {
   readonly rows: Row[];
   /** The member is unreachable or cut off from the leader, so the copy may be out of date until the next update. */
   readonly stale: boolean;
+  /** The copy is then the table at this index. Store it with the copy, and pass it to `Table.watch` as `after` to resume. */
+  readonly through: number;
 
   /** @internal */
-  constructor(reset: boolean, rows: Row[], stale = false) {
+  constructor(reset: boolean, rows: Row[], through: number, stale = false) {
+    this.through = through;
     this.stale = stale;
     this.reset = reset;
     this.rows = rows;
@@ -63,6 +66,20 @@ export interface ListRowsOptions extends ConsistencyOptions {
   after?: string | undefined;
   /** The maximum number of rows; by default all. A shorter list is complete. */
   limit?: number | undefined;
+}
+
+/** The options of `Table.watch`. */
+export interface WatchTableOptions extends Pick<ListRowsOptions, "prefix" | "signal"> {
+  /** The first update has only the changes after this index, provided that the log still has them. */
+  after?: number | undefined;
+}
+
+const WATCH_OPTIONS = { prefix: validate.string, after: validate.integer, signal: validate.abortSignal };
+
+/** What the caller of a watch has. */
+interface Copy {
+  isCurrent: boolean;
+  through: number;
 }
 
 const LIST_OPTIONS = { ...CONSISTENCY_OPTIONS, prefix: validate.string, after: validate.string, limit: validate.integer };
@@ -138,42 +155,46 @@ export class Table {
   }
 
   /** Watches the keys that begin with `prefix`. It reconnects by itself. The signal ends the watch with its reason. */
-  watch(options?: Pick<ListRowsOptions, "prefix" | "signal">): TableWatch {
-    const { prefix = "", signal } = validate.options(options, { prefix: validate.string, signal: validate.abortSignal });
+  watch(options?: WatchTableOptions): TableWatch {
+    const { prefix = "", after = null, signal } = validate.options(options, WATCH_OPTIONS);
     return startFeed(this.#channel, signal, async (buffer) => {
-      const copy = { isCurrent: false };
-      for (;;) await this.#receive(prefix, buffer, copy);
+      const copy = { isCurrent: false, through: 0 };
+      for (let start = after; ; start = null) await this.#receive(prefix, start, buffer, copy);
     });
   }
 
   /** Resolves when the watch has fallen behind retention. */
-  async #receive(prefix: string, buffer: FeedBuffer<TableUpdate>, copy: { isCurrent: boolean }): Promise<void> {
-    let after: number | null = null;
-    let isAccepted = false;
+  async #receive(prefix: string, start: number | null, buffer: FeedBuffer<TableUpdate>, copy: Copy): Promise<void> {
+    let after = start;
+    let position = "";
+    let isAccepted = start !== null;
     let rows: Row[] = [];
     const reopen = (): wire.WatchTableRequest => {
       rows = [];
-      return { table: this.name, prefix, after };
+      return { table: this.name, prefix, after, position };
     };
     try {
       for await (const message of follow(this.#channel, "Tables/WatchTable", reopen, buffer.signal)) {
         if (message === "stale") {
-          if (copy.isCurrent) buffer.push([new TableUpdate(false, [], true)]);
+          if (copy.isCurrent) buffer.push([new TableUpdate(false, [], copy.through, true)]);
           copy.isCurrent = false;
           continue;
         }
         isAccepted = true;
         for (const row of message.rows ?? []) rows.push(decodeRow(row));
         if (field(message, "through") === undefined) continue;
-        if (after === null || rows.length > 0 || !copy.isCurrent) buffer.push([new TableUpdate(after === null, rows)]);
+        copy.through = toNumber(message.through);
+        if (after === null || rows.length > 0 || !copy.isCurrent)
+          buffer.push([new TableUpdate(after === null, rows, copy.through)]);
         copy.isCurrent = true;
-        after = toNumber(message.through);
+        after = copy.through;
+        position = message.position ?? "";
         rows = [];
         this.#channel.context.observeIndex(after);
         await buffer.writable();
       }
     } catch (error) {
-      // Before any message, it means that the log has lost rows, which another attempt cannot change.
+      // Before any row of a list, it means that the log has lost rows, which another attempt cannot change.
       if (!(error instanceof CompactedError && isAccepted)) throw error;
     }
   }

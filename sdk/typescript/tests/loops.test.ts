@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import type { Aggregate } from "@synod/client";
+import type { Aggregate, Batch } from "@synod/client";
 import { startCluster } from "@synod/client/testing";
 import { eventually, MemoryModel, texts, unchecked } from "./support.js";
 
@@ -141,4 +141,26 @@ test("a cluster has settings, and advances its time", async () => {
   await cluster.advanceTime(2 * 3_600_000);
   await log.stream("a").decide(counter, () => ["after the session has expired"], { ack: await queue.claim() });
   assert.equal((await queue.get()).acknowledged, 1);
+});
+
+test("a projection that hangs gives up its lock", async () => {
+  await using cluster = await startCluster({ replicas: 1 });
+  const [log, query, model] = [cluster.client(), { tags: ["a"] }, new MemoryModel()];
+  const options = { consumer: "report", until: "tail" } as const;
+  await log.append("", query);
+  // The first batch settles only when a second process has had the lock.
+  const apply = (batch: Batch) => (batch.previous ? model.apply(batch) : log.project(query, model, options).then(() => false));
+  await log.project(query, { position: () => model.position(), apply }, { ...options, handlerTimeout: 100 });
+  assert.deepEqual(model.indexes, [1]);
+});
+
+test("a table watch resumes after an index", async () => {
+  await using cluster = await startCluster({ replicas: 1 });
+  const table = cluster.client().table("t");
+  const after = await table.put("a", "");
+  await table.put("b", "");
+  for await (const { reset, rows, through } of table.watch({ after })) {
+    assert.deepEqual([reset, rows.map(({ key }) => key), through], [false, ["b"], 2]);
+    break;
+  }
 });

@@ -23,7 +23,7 @@ from synod._endpoint import Endpoint, Target
 from synod._listing import StreamInfo, list_streams, list_types
 from synod._locks import Lock, LockInfo, LockUpdate, list_locks, watch_locks
 from synod._ordered import Appended
-from synod._projection import Projection, ReadModel, request_of
+from synod._projection import HANDLER_TIMEOUT, Projection, ReadModel, request_of
 from synod._query import Query
 from synod._queue_set import QueueSet
 from synod._queues import Queue, QueueInfo, list_queues
@@ -311,18 +311,20 @@ class Client:
         consumer: str | None = None,
         retained_only: bool = False,
         until: Until | None = None,
+        handler_timeout: float = HANDLER_TIMEOUT,
         stop: threading.Event | None = None,
     ) -> None:
         """Keeps a read model up to date with the matches of `query`, in batches of whole appends: see `ReadModel`.
 
         With `consumer` it first waits for the lock of that name, so any number of processes can call it, and one writes.
         It registers and advances the consumer, so that the log keeps entries until the model has them. A remote client
-        then needs the permissions "consume" and "lock". `retained_only` is as in `read`.
+        then needs the permissions "consume" and "lock". `retained_only` is as in `read`. If a call of the model takes
+        more than `handler_timeout` seconds, the lock is released, so that another process can take over.
 
         It returns at `until`, or about a second after `stop` is set. Once it has started, it waits out outages. It raises
         the errors of the model, OTHER_LOG after a restore, and CompactedError if the model cannot be brought up to date."""
         request = request_of(query, consumer, retained_only, until)
-        run_blocking(Projection(self._connection, Runtime(), request, model, stop).run())
+        run_blocking(Projection(self._connection, Runtime(), request, model, handler_timeout, stop).run())
 
     def watch_role(self, *, timeout: float | None = None) -> Stream[Leadership]:
         """Whether this member leads, now and at each change: for work that only one replica should do. Returns when the

@@ -38,6 +38,8 @@ _POLL_INTERVAL = 1.0
 _RETRY_DELAY = 0.5
 #: Seconds for releasing the lock, which otherwise expires.
 _RELEASE_TIMEOUT = 5.0
+#: Seconds for which a call of the read model may keep the lock, by default.
+HANDLER_TIMEOUT = 60.0
 
 
 @dataclass(frozen=True)
@@ -60,7 +62,8 @@ class ReadModel(Protocol):
     - `redact(entries)` removes what the model has copied from entries that an erasure has redacted since. It may get an
       entry twice, or one that the model never had. Without it, the projection stops at a redaction.
     - `reset(previous)` deletes the data and the position in one transaction if the position is `previous`, and returns
-      whether it was. It is called only if the model has missed a removal, and the log can rebuild it.
+      whether it was. It is called only if the model has missed a removal or entries of a wider query, and the log can
+      rebuild it.
 
     With `AsyncClient`, each method may be async."""
 
@@ -136,6 +139,20 @@ def request_of(
     return request
 
 
+def _release(lock: HeldLock) -> None:
+    # If this fails, the lock expires.
+    with suppress(SynodError):
+        lock.release(timeout=_RELEASE_TIMEOUT)
+
+
+def _give_way(method: str, lock: HeldLock | None) -> None:
+    logger.error(
+        "%s of the read model has not returned within handler_timeout, so another process may take over", method
+    )
+    if lock is not None:
+        _release(lock)
+
+
 class Projection:
     """One call of `project`. Whatever interrupts it, it takes the lock again and continues at the stored position."""
 
@@ -145,6 +162,7 @@ class Projection:
         runtime: Runtime,
         request: log_pb2.SubscribeRequest,
         model: ReadModel,
+        handler_timeout: float,
         stop: threading.Event | None = None,
     ) -> None:
         if not all(callable(getattr(model, name, None)) for name in ("position", "apply")):
@@ -153,6 +171,8 @@ class Projection:
             raise _validate.wrong_type("stop", "a threading.Event", stop)
         self._connection, self._runtime, self._request = connection, runtime, request
         self._model, self._stop = model, stop
+        self._handler_timeout = _validate.seconds("handler_timeout", _validate.total_seconds(handler_timeout))
+        self._lock: HeldLock | None = None
         self._consumers, self._name = Consumers(connection), request.consumer
         #: The position of the read model, and the index of its consumer.
         self._position, self._recorded = "", 0
@@ -175,9 +195,9 @@ class Projection:
 
     async def _attempt(self) -> bool:
         """Holds the lock once. Returns whether the projection has ended."""
-        lock = await self._call_log(self._acquire)
+        self._lock = await self._call_log(self._acquire)
         try:
-            return self._is_stopped() or await self._follow(lock)
+            return self._is_stopped() or await self._follow()
         except _Interrupted as interrupted:
             if not (interrupted.error.metadata.get("can_reload") and self._has("reset")):
                 raise
@@ -187,23 +207,30 @@ class Projection:
             await self._call_model("reset", bool, self._position)
             return False
         finally:
-            if lock is not None:
-                with suppress(SynodError):
-                    await self._runtime.call(partial(lock.release, timeout=_RELEASE_TIMEOUT))
+            if self._lock is not None:
+                await self._runtime.call(partial(_release, self._lock))
 
-    async def _follow(self, lock: HeldLock | None) -> bool:
+    def _has_lost_lock(self) -> bool:
+        return self._lock is not None and self._lock.lost.is_set()
+
+    async def _follow(self) -> bool:
         # Only now: the previous holder of the lock has moved the position.
         self._request.position = self._position = await self._call_model("position", str)
+        if self._has_lost_lock():
+            return False
         await self._call_log(partial(self._register, from_start=not self._position))
         with _Messages(self._connection, partial(_receive, self._request)) as messages:
             while not messages.has_ended and not self._is_stopped():
                 message = await self._call_log(messages.next_merged)
-                if lock is not None and lock.lost.is_set():
+                if self._has_lost_lock():
                     return False
                 if message is None:
                     continue
                 if not await self._store(message):
                     logger.warning("another writer has moved the position of the read model")
+                    return False
+                if self._has_lost_lock():
+                    # The next holder may have begun a rebuild, and moved the consumer back.
                     return False
                 await self._call_log(partial(self._advance, message.through))
         return True
@@ -227,7 +254,14 @@ class Projection:
         return getattr(self._model, method, None) is not None
 
     async def _call_model(self, method: str, returns: type[T], *arguments: Any) -> T:
-        result = await self._runtime.finish(method, getattr(self._model, method)(*arguments))
+        # On its own thread, because the call may block this one, or the event loop.
+        watchdog = threading.Timer(self._handler_timeout, _give_way, (method, self._lock))
+        watchdog.daemon = True
+        watchdog.start()
+        try:
+            result = await self._runtime.finish(method, getattr(self._model, method)(*arguments))
+        finally:
+            watchdog.cancel()
         if not isinstance(result, returns):
             raise _validate.wrong_type(f"the result of {method}", f"a {returns.__name__}", result)
         return result

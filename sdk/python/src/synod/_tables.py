@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, MutableMapping, Sequence
+from collections.abc import Callable, Generator, MutableMapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import TYPE_CHECKING
@@ -51,6 +51,8 @@ class TableUpdate:
     rows: Sequence[Row]
     #: The member is unreachable or cut off from the leader, so the copy may be out of date until the next update.
     stale: bool = False
+    #: The copy is then the table at this index. Store it with the copy, and pass it to `Table.watch` as `after` to resume.
+    through: int = 0
 
     def apply_to(self, values: MutableMapping[str, bytes]) -> None:
         """Updates a copy of the table."""
@@ -99,16 +101,19 @@ class Table:
     def _options(self, key: str, options: StreamAppendOptions) -> AppendOptions:
         return stream_options(f"{self.name}:{_key(key)}", options)
 
-    def watch(self, prefix: str = "", *, timeout: float | None = None) -> Stream[TableUpdate]:
+    def watch(self, prefix: str = "", *, after: int | None = None, timeout: float | None = None) -> Stream[TableUpdate]:
         """Updates of the keys that begin with `prefix`. The first has all rows, and so has the next one after the watch
-        fell behind retention. Returns when the first has arrived, within `timeout`. It reconnects by itself."""
+        fell behind retention. Returns when the first has arrived, within `timeout`. It reconnects by itself.
+
+        With `after`, the first has only the changes after that index, provided that the log still has them."""
         prefix, timeout = _validate.text("prefix", prefix), self._connection.timeout(timeout)
+        after = _validate.optional_integer("after", after)
 
         def source(link: Link) -> Source[TableUpdate]:
-            has_copy = False
+            request, through = tables_pb2.WatchTableRequest(table=self.name, prefix=prefix, after=after), None
             while True:
-                yield from _updates(link, tables_pb2.WatchTableRequest(table=self.name, prefix=prefix), has_copy)
-                has_copy = True
+                through = yield from _updates(link, request, through)
+                request = tables_pb2.WatchTableRequest(table=self.name, prefix=prefix)
 
         return Stream(self._connection, source)._open(timeout)
 
@@ -136,30 +141,34 @@ class Table:
         return rows
 
 
-def _updates(link: Link, request: tables_pb2.WatchTableRequest, has_copy: bool) -> Source[TableUpdate]:
-    """Ends when the watch has fallen behind retention."""
-    rows, is_accepted, was_stale = list[Row](), False, link.is_stale
+def _updates(
+    link: Link, request: tables_pb2.WatchTableRequest, through: int | None
+) -> Generator[Page[TableUpdate], None, int | None]:
+    """Ends when the watch has fallen behind retention. `through`, which it returns, is None until the first update."""
+    rows, is_accepted, was_stale = list[Row](), request.HasField("after"), link.is_stale
     try:
         for message in follow(link, link.connection.tables.WatchTable, request):
             if message is None:
                 rows = []
-                if has_copy and link.is_stale and not was_stale:
+                if through is not None and link.is_stale and not was_stale:
                     was_stale = True
-                    yield Page([TableUpdate(reset=False, rows=[], stale=True)])
+                    yield Page([TableUpdate(reset=False, rows=[], stale=True, through=through)])
                 continue
             is_accepted = True
             rows += map(_row, message.rows)
             if message.HasField("through"):
-                update = TableUpdate(not request.HasField("after"), rows)
-                request.after, rows = message.through, []
+                update = TableUpdate(not request.HasField("after"), rows, through=message.through)
+                is_news = update.reset or bool(rows) or was_stale or through is None
+                request.after, request.position, through, rows = message.through, message.position, message.through, []
                 link.connection.observe(message.through)
-                if update.reset or update.rows or was_stale:
-                    has_copy, was_stale = True, False
+                if is_news:
+                    was_stale = False
                     yield Page([update])
     except CompactedError:
-        # Before any message, it means that the log has lost rows, which another attempt cannot change.
+        # Before any row of a list, it means that the log has lost rows, which another attempt cannot change.
         if not is_accepted:
             raise
+    return through
 
 
 def _key(key: str) -> str:

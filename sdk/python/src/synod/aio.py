@@ -40,7 +40,7 @@ from synod._errors import closed
 from synod._job import Job
 from synod._locks import HeldLock, Lock, LockInfo, LockToken, LockUpdate
 from synod._ordered import Appended
-from synod._projection import Projection, ReadModel, request_of
+from synod._projection import HANDLER_TIMEOUT, Projection, ReadModel, request_of
 from synod._query import Query
 from synod._queue_set import QueueSet
 from synod._queues import Queue
@@ -583,9 +583,11 @@ class AsyncTable(_Wrapper[Table]):
         """See `synod.Table.delete`."""
         return self._client.append(tombstone(False), **self._blocking._options(row_key, options))
 
-    async def watch(self, prefix: str = "", *, timeout: float | None = None) -> AsyncStream[TableUpdate]:
+    async def watch(
+        self, prefix: str = "", *, after: int | None = None, timeout: float | None = None
+    ) -> AsyncStream[TableUpdate]:
         """See `synod.Table.watch`."""
-        return AsyncStream(await _awaited(Table.watch)(self, prefix, timeout=timeout))
+        return AsyncStream(await _awaited(Table.watch)(self, prefix, after=after, timeout=timeout))
 
 
 class AsyncClient(_Wrapper[Client]):
@@ -723,11 +725,12 @@ class AsyncClient(_Wrapper[Client]):
         consumer: str | None = None,
         retained_only: bool = False,
         until: Until | None = None,
+        handler_timeout: float = HANDLER_TIMEOUT,
     ) -> None:
         """See `synod.Client.project`. The model's methods run on the event loop, and may be async. Cancel the task to
         stop."""
         request = request_of(query, consumer, retained_only, until)
-        await Projection(self._connection, _LoopRuntime(self._connection), request, model).run()
+        await Projection(self._connection, _LoopRuntime(self._connection), request, model, handler_timeout).run()
 
     async def watch_role(self, *, timeout: float | None = None) -> AsyncStream[Leadership]:
         """See `synod.Client.watch_role`."""
