@@ -8,6 +8,7 @@ mod loops;
 mod machines;
 mod misuse;
 mod recipes;
+mod rollouts;
 mod testing;
 mod time;
 
