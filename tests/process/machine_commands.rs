@@ -177,6 +177,29 @@ async fn update_changes_the_input_and_unregister_keeps_the_checkpoints() {
     member.client().checkpoints().named("bank").fetch(None).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_changed_release_stops_after_running_replicas_have_registered_again() {
+    let cluster = Cluster::start_formed(3).await;
+    let [member, second, third] = &cluster.members[..] else { panic!("the cluster has three members") };
+    let first = start_bank(member, "bank", "v1").await.unwrap();
+    let _second = start_bank(second, "bank", "v1").await.unwrap();
+    first.propose(NewEntry::new("5").event_type("deposit")).await.unwrap();
+
+    run(member, &["unregister", "bank"]);
+    until("the command is in a checkpoint", || async {
+        let list = list(member);
+        if list["machines"][0]["checkpoint"]["index"].as_u64() > Some(0) { Ok(()) } else { Err(list) }
+    })
+    .await;
+    wait_for_states(member, &["v1 agreed", "v1 agreed"]).await;
+    first.propose(NewEntry::new("5").event_type("deposit")).await.unwrap();
+
+    // It diverges in its replay, so it may stop before or after its start has returned.
+    let _changed = start_bank(third, "bank", "v2").await;
+    wait_for_states(member, &["v1 agreed", "v1 agreed", "v2 stopped"]).await;
+}
+
 /// A machine without a digest, whose snapshot grows by a mebibyte with each command.
 #[derive(Default)]
 struct Growing(usize);

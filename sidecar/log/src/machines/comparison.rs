@@ -175,11 +175,25 @@ impl Comparisons {
             let is_settled =
                 |own: &&Observation| own.skipped.iter().all(|index| self.skips.is_judged(*index));
             let votes = consistent.iter().filter(is_settled).filter_map(|own| Vote::of(own, &self.skips));
-            let references = judge(&votes.collect::<Vec<_>>(), round.index, roster, &mut divergences);
+            let votes = without_predecessors(&votes.collect::<Vec<_>>(), roster);
+            let references = judge(&votes, round.index, roster, &mut divergences);
             self.verdict = Some(Verdict { id: round.id, index: round.index, references });
         }
         divergences
     }
+}
+
+/// Leaves out the vote of an ended replica whose pod has voted again. Both may have the state of one volume, which must not
+/// confirm itself.
+fn without_predecessors<'a>(votes: &[Vote<'a>], roster: &Roster) -> Vec<Vote<'a>> {
+    let mut kept = Vec::new();
+    for (position, vote) in votes.iter().enumerate() {
+        let has_successor = votes[position + 1..].iter().any(|later| later.replica.pod == vote.replica.pod);
+        if !has_successor || roster.running().any(|(listed, _)| listed.name.id == vote.replica.id) {
+            kept.push(*vote);
+        }
+    }
+    kept
 }
 
 /// Judges the fingerprints of a round, and returns the prevailing ones.

@@ -365,6 +365,17 @@ impl Roster {
         self.release(release).map_or(u64::MAX, |release| release.number)
     }
 
+    /// Whether the two releases are known to compute the same digest of a state.
+    pub(super) fn share_scheme(&self, one: &str, other: &str) -> bool {
+        self.release(one).zip(self.release(other)).is_some_and(|(one, other)| one.scheme == other.scheme)
+    }
+
+    /// Whether nothing has shown yet if the release `newer` computes the digests of `older`, or others.
+    pub(super) fn may_share_scheme(&self, older: &str, newer: &str) -> bool {
+        let both = self.release(older).zip(self.release(newer));
+        both.is_some_and(|(older, newer)| (newer.min_scheme..newer.scheme).contains(&older.scheme))
+    }
+
     /// The record of a release, which is added if it is new.
     pub(super) fn release_mut(&mut self, id: &str) -> &mut Release {
         let number =

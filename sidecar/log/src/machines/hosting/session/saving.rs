@@ -134,8 +134,8 @@ impl Session {
             }
             Some(newest) => {
                 let unsaved = self.unsaved(newest, view);
-                let is_wanted =
-                    self.is_scheduled(unsaved, view.now) || unsaved > 0 && self.delays_purge(newest, view);
+                let is_urgent = self.delays_purge(newest, view) || self.lacks_digest_of(newest, view);
+                let is_wanted = self.is_scheduled(unsaved, view.now) || unsaved > 0 && is_urgent;
                 is_wanted && self.is_saver(view) && !self.may_lack_a_command(view)
             }
         };
@@ -147,6 +147,19 @@ impl Session {
         let target =
             view.history.deletions.purge.map(|purge| purge.target).filter(|_| view.machine().is_some());
         target.is_some_and(|target| view.valid_through(newest.index) < target && target <= self.searched)
+    }
+
+    /// Whether the log has no digest of the checkpoint that this release would compute too. That happens after an upgrade, after a change
+    /// of the digest, and after its rollback. A later release that diverges at once would look like one with a new kind of digest.
+    fn lacks_digest_of(&self, newest: Checkpoint, view: &View<'_>) -> bool {
+        let Some(machine) = view.machine().filter(|_| self.spec.has_digest) else { return false };
+        let Some(origin) = machine.record.origins.get(&newest.index) else { return true };
+        let own = &self.spec.name.release;
+        let is_known = origin.author.as_ref().is_some_and(|author| {
+            author.release == *own
+                || origin.fingerprint.is_some() && machine.roster().share_scheme(&author.release, own)
+        });
+        !is_known && origin.readers.iter().all(|(reader, _)| reader.release != *own)
     }
 
     fn is_saver(&mut self, view: &View<'_>) -> bool {

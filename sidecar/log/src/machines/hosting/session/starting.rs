@@ -38,6 +38,8 @@ pub(super) struct Starting {
     test_not_before: Option<Instant>,
     /// The number of tests that could not restore their checkpoint.
     failed_links: usize,
+    /// The index of the newest checkpoint that this replica has tried to restore.
+    last_tried: Index,
 }
 
 impl Session {
@@ -141,6 +143,8 @@ impl Session {
             .machine()
             .zip(checkpoint)
             .and_then(|(machine, listed)| machine.record.origins.get(&listed.index));
+        self.starting.last_tried =
+            checkpoint.map_or(Index(0), |tried| tried.index).max(self.starting.last_tried);
         self.starting.origin =
             origin.and_then(|origin| Some((origin.author.as_ref()?.release.clone(), origin.fingerprint?)));
     }
@@ -236,9 +240,30 @@ impl Session {
     pub(super) fn test_in_scratch(&mut self, view: &View<'_>) -> Option<Step> {
         let is_busy = self.pending.values().any(|pending| matches!(pending.task, Task::Test(_) | Task::Save));
         let is_early = self.starting.test_not_before.is_some_and(|time| view.now < time);
-        if !self.has_reached_tail() || is_busy || is_early || !self.awaits_test(view) {
+        if !self.has_reached_tail() || is_busy || is_early {
             return None;
         }
+        let checkpoint = match self.awaits_test(view) {
+            true => self.checkpoint_for_test(view),
+            false => Some(self.checkpoint_for_comparison(view)?),
+        };
+        self.remember_origin(checkpoint, view);
+        Some(self.ask(Task::Test(checkpoint), Instruction::Test(checkpoint), view.now))
+    }
+
+    /// A checkpoint whose digest will show whether this release can be compared with an older one. The first test may have found none,
+    /// or only one of a release that was rolled back.
+    fn checkpoint_for_comparison(&self, view: &View<'_>) -> Option<Checkpoint> {
+        let can_compare = self.spec.has_scratch && self.spec.has_digest && self.spec.may_save;
+        let machine = view.machine().filter(|_| can_compare)?;
+        let newest = view.newest().filter(|newest| newest.index > self.starting.last_tried)?;
+        let origin =
+            machine.record.origins.get(&newest.index).filter(|origin| origin.fingerprint.is_some())?;
+        let author = &origin.author.as_ref()?.release;
+        machine.roster().may_share_scheme(author, &self.spec.name.release).then_some(newest)
+    }
+
+    fn checkpoint_for_test(&self, view: &View<'_>) -> Option<Checkpoint> {
         // A replica that resumes has restored no checkpoint, so nothing has shown yet whether its digests are comparable.
         let is_resumed = self.spec.has_digest && self.starting.restore_time.is_none();
         let has_digest = |listed: &&Checkpoint| {
@@ -247,9 +272,7 @@ impl Session {
         };
         // Each attempt takes another checkpoint, since the newest may be unreadable.
         let mut candidates = view.listed().iter().rev().filter(has_digest).cycle();
-        let checkpoint = candidates.nth(self.starting.failed_links).filter(|_| is_resumed).copied();
-        self.remember_origin(checkpoint, view);
-        Some(self.ask(Task::Test(checkpoint), Instruction::Test(checkpoint), view.now))
+        candidates.nth(self.starting.failed_links).filter(|_| is_resumed).copied()
     }
 
     pub(super) fn note_test(
