@@ -112,7 +112,7 @@ impl Service {
         let prepared = self.prepare_append(context, &handle, AppendView::new(request, &entries)).await;
         // The limit of appends in flight does not count this copy of their names.
         drop(entries);
-        let operation = match prepared.map_err(|failure| failure.of_append())? {
+        let operation = match prepared.map_err(|failure| failure.before_append())? {
             PreparedAppend::New(operation) => operation,
             PreparedAppend::Duplicate(response) => return Ok(response),
         };
