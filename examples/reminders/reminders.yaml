@@ -8,11 +8,6 @@ spec:
   replicas: 3
   storage:
     size: 1Gi
-  retention:
-    rules:
-      # A task that is unfinished, or not due yet, is kept whatever its age.
-      - {types: [celery.message], maxAge: 1h}
-      - {category: celery.bindings, keep: forever}
   access:
     grants:
       # A grant may consume the queues that begin with its name, which is therefore the broker's namespace.

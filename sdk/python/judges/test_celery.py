@@ -95,17 +95,27 @@ def test_priorities_across_queues_and_a_worker_that_dies(broker, synod_log):
     assert synod_log.queue("celery/a/0").get().dead_letters == 1
 
 
-@pytest.mark.synod(retention={"rules": [{"types": ["celery.message"], "maxAge": "1h"}]})
-def test_a_delayed_task_waits_in_the_log_and_outlives_finished_ones(synod_cluster, synod_log, broker):
+@pytest.mark.parametrize(
+    "message_type",
+    [
+        "synod.transient",
+        pytest.param(
+            "celery.message",
+            marks=pytest.mark.synod(retention={"rules": [{"types": ["celery.message"], "maxAge": "1h"}]}),
+        ),
+    ],
+)
+def test_a_delayed_task_waits_in_the_log_and_outlives_finished_ones(synod_cluster, synod_log, broker, message_type):
     channel = broker.default_channel
     for countdown in (None, 86_400):
         note.apply_async(["purged"], countdown=countdown, connection=broker)
     assert channel.queue_purge("celery") == 2
     note.apply_async(["later"], countdown=86_400, connection=broker)
+    assert len(synod_log.load(synod.Query(types=[message_type])).entries) == 3
     assert channel.basic_get("celery") is None
     synod_cluster.advance_time(timedelta(days=2))
     deadline = time.monotonic() + 120
-    while any("purged" in entry.text for entry in synod_log.load(synod.Query(types=["celery.message"])).entries):
+    while any("purged" in entry.text for entry in synod_log.load(synod.Query(types=[message_type])).entries):
         assert time.monotonic() < deadline
         synod_cluster.advance_time(timedelta(days=2))
     (job,) = synod_log.queue("celery/celery/0").claim(10, wait=60)
@@ -116,12 +126,15 @@ def test_a_task_that_was_revoked_before_its_worker_started_does_not_run(synod_lo
     delayed = note.apply_async(["delayed"], countdown=86_400, connection=broker)
     waiting = note.apply_async(["waiting"], connection=broker)
     note.apply_async(["kept"], connection=broker)
+    for order in "cancelled", "open":
+        note.s(order).stamp(order=order).apply_async(countdown=86_400 * (order == "cancelled"), connection=broker)
     app.control.revoke([delayed.id, waiting.id], connection=broker)
+    app.control.revoke_by_stamped_headers({"order": ["cancelled"]}, connection=broker)
     queue = synod_log.queue("celery/celery/0")
     assert queue.get().scheduled == 0
     with worker("--pool", "solo", "--without-mingle"):
-        wait_until(lambda: queue.get().acknowledged == 3)
-    assert (Path("runs").read_text().split(), queue.get().backlog) == (["kept"], 0)
+        wait_until(lambda: queue.get().acknowledged == 5)
+    assert (Path("runs").read_text().split(), queue.get().backlog) == (["kept", "open"], 0)
 
 
 @pytest.mark.parametrize("is_temporary", [False, True])
@@ -187,7 +200,7 @@ def test_a_task_is_stored_once_if_celery_retries_an_unconfirmed_publication(brok
 
     def lose_one_response(*arguments, **parameters):
         response = request(*arguments, **parameters)
-        if parameters.get("type") == "celery.message" and failures:
+        if parameters.get("type") == "synod.transient" and failures:
             raise failures.pop()
         return response
 
@@ -387,8 +400,10 @@ def with_retention(retention, is_bounded):
 @pytest.mark.parametrize(
     "is_bounded",
     [
-        with_retention(None, False),
-        with_retention({"maxAge": "1h"}, False),
+        with_retention(None, True),
+        with_retention({"maxAge": "1h"}, True),
+        with_retention({"rules": [{"types": ["synod.transient"], "keep": "forever"}]}, False),
+        with_retention({"rules": [{"truncate": True}]}, False),
         with_retention(
             {"rules": [{"types": ["celery.message"], "keep": "forever"}, {"category": "celery", "maxAge": "1h"}]}, False
         ),
@@ -400,7 +415,7 @@ def with_retention(retention, is_bounded):
 )
 def test_heartbeats_expire_or_the_worker_names_the_missing_rule(synod_cluster, synod_log, broker, caplog, is_bounded):
     check_retention(broker.connection.broker)
-    assert ("{types: [celery.message], maxAge: 1h}" not in caplog.text) == is_bounded
+    assert ("maxAge: 1h}" not in caplog.text) == is_bounded
     dispatcher = app.events.Dispatcher(broker)
     dispatcher.send("worker-heartbeat")
     (first,) = synod_log.stream("celery:exchange/celeryev").read(retained_only=True)
@@ -491,7 +506,7 @@ def test_the_grant_of_the_guide_is_enough_over_tls(remote_cluster):
         assert broker.default_channel.queue_purge("celery") == 1
         # A child inherits its parent's TLS sessions, and must neither use nor end them.
         with worker("--concurrency=1", "--max-tasks-per-child=1", "--logfile=log") as process:
-            wait_for_log("{types: [celery.message], maxAge: 1h}")
+            wait_until(lambda: app.control.ping(connection=broker, limit=1, timeout=1))
             for number in range(2):
                 note.apply_async([f"a{number}"], countdown=1, link=note.si(f"b{number}"), connection=broker)
             runs(4)

@@ -66,7 +66,7 @@ fn check_not_reserved(event_type: &str, headers: &[(&str, &str)]) -> Result<()> 
         )));
     }
     let prefix = Entry::SYSTEM_TYPE_PREFIX;
-    if event_type.starts_with(prefix) {
+    if Entry::is_system_type(event_type) {
         let message = format!(
             "types that begin with {prefix:?} are reserved for system entries: choose another `type`"
         );

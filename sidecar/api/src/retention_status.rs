@@ -64,7 +64,7 @@ pub(crate) async fn status(shared: &Shared) -> failure::Result<Option<v1::Histor
         sealed_through: manifest.sealed_through.0,
         compacted_through: manifest.last_expired_by_default.0,
         removed_through: manifest.last_changed.0,
-        policy: Some(policy_to_proto(&history.rules.policy)),
+        policy: Some(policy_to_proto(&history.rules.configured_policy())),
         grace_left_ms: grace_left.and_then(|left| left.as_millis().try_into().ok()),
         purge: Some(purge),
         streams_exceed_retention,

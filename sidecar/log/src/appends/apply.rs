@@ -193,6 +193,9 @@ impl SystemState {
             self.history.removals.has_streams |= entry.has_tags();
             self.history.removals.has_types |= entry.has_type();
             self.machines.note_entry(index, entry);
+            if entry.is_transient() {
+                self.note_transient_entry();
+            }
             if entry.key_record().is_some() {
                 self.keys.record(index, self.log_time);
             }

@@ -61,8 +61,15 @@ fn hashed_key(key: &[u8], hasher: TermHasher) -> Vec<u8> {
 }
 
 impl Entry {
-    /// The types of system entries begin with this, and no client can append such a type.
+    /// The types of system entries begin with this.
     pub const SYSTEM_TYPE_PREFIX: &str = "synod.";
+    /// Entries of this type expire without a rule of the administrator. It has the reserved prefix, so that no earlier entry has it.
+    pub const TRANSIENT_TYPE: &str = "synod.transient";
+
+    /// Whether only the log itself may append an entry of this type.
+    pub fn is_system_type(event_type: &str) -> bool {
+        event_type.starts_with(Entry::SYSTEM_TYPE_PREFIX) && event_type != Entry::TRANSIENT_TYPE
+    }
 
     /// Returns the tombstone of a stream.
     ///

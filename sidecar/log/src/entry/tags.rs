@@ -105,6 +105,10 @@ impl Entry {
         str::from_utf8(self.fields.find(TYPE)?).ok()
     }
 
+    pub(crate) fn is_transient(&self) -> bool {
+        self.fields.find(TYPE) == Some(Entry::TRANSIENT_TYPE.as_bytes())
+    }
+
     /// The entry's tags, in ascending order.
     pub fn tags(&self) -> impl Iterator<Item = &str> {
         self.tag_bytes().filter_map(|tag| str::from_utf8(tag).ok())

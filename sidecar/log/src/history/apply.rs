@@ -76,6 +76,7 @@ impl SystemState {
     fn set_policy(&mut self, policy: Policy) -> Result<(), CommandError> {
         self.check_room_for_floors(&policy)?;
         let rules = Arc::make_mut(&mut self.history.rules);
+        let policy = rules.configure(policy);
         if policy.rules != rules.policy.rules {
             // The grace period gives an administrator time to undo a change that would remove entries.
             let may_remove_more = self.last_index > Index(0) && !rules.only_protects_more(&policy.rules);

@@ -5,6 +5,7 @@ use crate::arithmetic::Minus;
 use crate::deletion::Lane;
 use crate::entry::JobPosition;
 use crate::retention::Lifetime;
+use crate::settings::Settings;
 use crate::state_machine::SystemState;
 use crate::types::Index;
 use alloc::string::String;
@@ -130,6 +131,16 @@ impl SystemState {
         let all = floors.types.values().chain(floors.categories.values());
         let late = all.filter(|floor| floor.index < self.floor_target(floor));
         late.map(|floor| floor.index).min().unwrap_or(Index(u64::MAX))
+    }
+
+    /// The first transient entry brings their rule into force.
+    pub(crate) fn note_transient_entry(&mut self) {
+        if self.settings.format_level >= Settings::TRANSIENT_LEVEL
+            && !self.history.rules.covers_transient_entries()
+        {
+            Arc::make_mut(&mut self.history.rules).cover_transient_entries();
+            self.follow_rules();
+        }
     }
 
     /// Brings the floors and the gaps in line with the rules in force.

@@ -4,7 +4,7 @@
 //! entries that are hidden already, so a seal or a rewrite never changes what an application reads.
 
 use super::rules::Rules;
-use crate::entry::JobPosition;
+use crate::entry::{Entry, JobPosition};
 use crate::limits;
 use crate::query::Query;
 use crate::terms::category_of;
@@ -203,8 +203,9 @@ impl Floors {
         self.categories.values().map(|floor| floor.index).fold(self.highest_type_floor(), Index::max)
     }
 
+    /// The number of records that count against the limit. That of transient entries does not, since no append may fail for it.
     pub(crate) fn count(&self) -> usize {
-        self.types.len() + self.categories.len()
+        self.types.keys().filter(|name| *name != Entry::TRANSIENT_TYPE).count() + self.categories.len()
     }
 
     pub(crate) fn note_change(&mut self, last_index: Index) {

@@ -1,13 +1,17 @@
 //! The rules in force: the current ones, and those that still protect entries during their grace period.
 
 use crate::arithmetic::Minus;
+use crate::entry::Entry;
 use crate::limits;
 use crate::settings::Retention;
-use crate::types::retention::{Lifetime, Policy, Rule};
+use crate::types::retention::{Lifetime, Policy, Rule, Selector};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+
+/// The lifetime of transient entries, unless the administrator has chosen another.
+const TRANSIENT_LIFETIME: Lifetime = Lifetime::MaxAge(Duration::from_secs(3_600));
 
 /// Rules that were replaced.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -35,9 +39,46 @@ pub struct Rules {
     /// Raised whenever the rules in force change.
     #[n(2)]
     pub version: u64,
+    /// The administrator's rules, once the log has had a transient entry. From then on, `policy` also has a rule for such entries.
+    /// That rule is not there from the start, because a log without rules can drop its old entries unread.
+    #[n(3)]
+    configured: Option<Vec<Rule>>,
 }
 
 impl Rules {
+    /// The policy as the administrator has set it.
+    pub fn configured_policy(&self) -> Policy {
+        let rules = self.configured.as_ref().unwrap_or(&self.policy.rules);
+        Policy { rules: rules.clone(), ..self.policy }
+    }
+
+    pub(crate) fn covers_transient_entries(&self) -> bool {
+        self.configured.is_some()
+    }
+
+    /// Brings the rule for transient entries into force. It has no grace period, since it removes only what was meant to expire.
+    pub(crate) fn cover_transient_entries(&mut self) {
+        self.configured = Some(Vec::new());
+        self.policy = self.configure(self.policy.clone());
+        self.version = self.version.wrapping_add(1);
+    }
+
+    /// Records the administrator's policy, and returns the one that is to be in force.
+    pub(crate) fn configure(&mut self, mut policy: Policy) -> Policy {
+        let Some(configured) = &mut self.configured else { return policy };
+        configured.clone_from(&policy.rules);
+        let is_for_transient_entries = |rule: &Rule| match &rule.selector {
+            Selector::Types(types) => types.iter().any(|name| name == Entry::TRANSIENT_TYPE),
+            Selector::OtherStreams => true,
+            Selector::Category(_) => false,
+        };
+        if !policy.rules.iter().any(is_for_transient_entries) {
+            let selector = Selector::Types(Vec::from([Entry::TRANSIENT_TYPE.into()]));
+            policy.rules.push(Rule { selector, lifetime: TRANSIENT_LIFETIME });
+        }
+        policy
+    }
+
     /// The current rules, then the former ones.
     pub(crate) fn sets(&self) -> impl Iterator<Item = &[Rule]> {
         core::iter::once(&self.policy.rules[..]).chain(self.former.iter().map(|former| &former.rules[..]))

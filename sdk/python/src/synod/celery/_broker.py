@@ -2,11 +2,12 @@
 
 | Celery                             | the log                                                          |
 |------------------------------------|------------------------------------------------------------------|
-| a message                          | an entry of the type `celery.message`, whose due time is its ETA |
+| a message                          | a transient entry, whose due time is its ETA                     |
 | a queue, for each step of priority | the queue `celery/NAME/STEP` of the tag `celery:queue/NAME/STEP` |
 | an exchange                        | the tag `celery:exchange/NAME`, to which temporary queues listen |
 | its bindings of durable queues     | the stream `celery.bindings:NAME`                                |
 | a task's id                        | the tag `celery:task/HASH`, by which a revocation finds the task |
+| a task's stamps                    | the tag `celery:task/stamped`, likewise                          |
 """
 
 from __future__ import annotations
@@ -40,6 +41,8 @@ _RETRY_KEY = "synod_retry_key"
 _MAX_MESSAGE_BYTES = 1 << 20
 #: Tasks share so many tags for their ids. A tag for each would make a stream of every task.
 _TASK_TAGS = 256
+#: The log removes entries of this type after an hour, unless they are unfinished jobs. It does so from this format level on.
+TRANSIENT_TYPE, _TRANSIENT_LEVEL = "synod.transient", 13
 #: Seconds between a worker's attempts to declare something on a full disk.
 _DECLARATION_INTERVAL = 5
 
@@ -81,6 +84,17 @@ class Broker:
         #: A worker's declarations that a full disk has rejected, by queue or by exchange and binding.
         self._postponed: dict[object, Callable[[], object]] = {}
         self._declare_at = 0.0
+        self._message_type: str | None = None
+
+    def message_type(self) -> str:
+        """The type of new messages. They are transient, unless the log has a retention rule for this namespace."""
+        if self._message_type is None:
+            status, own_type = self.http.request("GET", "status"), f"{self.namespace}.message"
+            rules = status["retention_rules"]
+            has_rule = any(own_type in rule["types"] or rule.get("category") == self.namespace for rule in rules)
+            can_be_transient = status["settings"].get("format_level", 0) >= _TRANSIENT_LEVEL
+            self._message_type = TRANSIENT_TYPE if can_be_transient and not has_rule else own_type
+        return self._message_type
 
     def queue_name(self, queue: str, step: int) -> str:
         return f"{self.namespace}/{queue}/{step}"
@@ -98,6 +112,9 @@ class Broker:
     def task_tag(self, task_id: str) -> str:
         return f"{self.namespace}:task/{crc32(task_id.encode()) % _TASK_TAGS}"
 
+    def stamped_tag(self) -> str:
+        return f"{self.namespace}:task/stamped"
+
     def exchange_tag(self, exchange: str) -> str:
         return f"{self.namespace}:exchange/{exchange}"
 
@@ -111,7 +128,7 @@ class Broker:
 
         Their existence is a precondition of the append, because a new queue skips all earlier entries.
         """
-        parameters: dict[str, Any] = {"type": f"{self.namespace}.message", "tags": tags}
+        parameters: dict[str, Any] = {"type": self.message_type(), "tags": tags}
         parameters["required_queues"] = [self.queue_name(queue, self._step(priority)) for queue in queues]
         if (due := _due_time(message)) is not None:
             parameters["due_time"] = due.isoformat()

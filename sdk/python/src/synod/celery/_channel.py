@@ -126,12 +126,14 @@ class Channel(virtual.Channel):
             tags.append(self._broker.exchange_tag(exchange))
         if is_task and queues:
             tags.append(self._broker.task_tag(str(message["headers"].get("id"))))
+            if message["headers"].get("stamps"):
+                tags.append(self._broker.stamped_tag())
         # Any other message may be a reply to a temporary queue of another process, which must not become durable.
         required = queues - self._temporary if is_task else queues & self._broker.declared
         self._broker.publish(message, tags, required, priority)
         is_command = exchange.endswith(".pidbox") and not exchange.startswith("reply.") if exchange else False
-        if is_command and (ids := _revocations.revoked_ids(message)):
-            _revocations.revoke(self._broker, ids)
+        if is_command:
+            _revocations.follow_command(self._broker, message)
 
     def _durable_queues(self, exchange: str, routing_key: str, is_task: bool) -> set[str]:
         if exchange == WORKER_DIRECT_EXCHANGE.name:

@@ -15,7 +15,7 @@ from kombu.exceptions import OperationalError
 from synod._errors import SynodError
 from synod._threads import logger
 from synod.celery import _pools
-from synod.celery._broker import Broker
+from synod.celery._broker import TRANSIENT_TYPE, Broker
 from synod.celery._transport import Transport
 
 
@@ -30,12 +30,14 @@ def _optional(activity: str) -> Iterator[None]:
 
 def check_retention(broker: Broker) -> None:
     """Warns unless the namespace's messages expire. Even an idle worker sends a heartbeat every two seconds."""
-    status, message_type = broker.http.request("GET", "status"), f"{broker.namespace}.message"
+    status, message_type = broker.http.request("GET", "status"), broker.message_type()
     rules = status["retention_rules"]
     # The rule for the type decides, then that for the category, and then that for all categories.
     applicable = [rule for rule in rules if message_type in rule["types"]]
     for category in (broker.namespace, None):
         applicable += [rule for rule in rules if not rule["types"] and rule.get("category") == category]
+    if message_type == TRANSIENT_TYPE and not applicable:
+        return
     rule = applicable[0] if applicable else {}
     default_limits = status["settings"].get("retention", {}).keys() & {"entries", "bytes", "age_ms"}
     if "max_age_ms" in rule or "keep_last" in rule or (rule.get("truncate") and default_limits):

@@ -123,7 +123,7 @@ impl Service {
         let list = self.begin_list(context, "", "", request.consistency).await?;
         let (names, next) =
             self.list_names(context, &list, NameKind::Type, "", request.after, request.limit).await?;
-        let types = names.into_keys().filter(|name| !name.starts_with(Entry::SYSTEM_TYPE_PREFIX));
+        let types = names.into_keys().filter(|name| !Entry::is_system_type(name));
         Ok(ListTypesResponse { types: types.collect(), next })
     }
 

@@ -85,6 +85,37 @@ impl Log {
 }
 
 #[test]
+fn transient_entries_expire_unless_the_administrator_keeps_them() {
+    let transient = || event(Entry::TRANSIENT_TYPE, "a:1");
+    let kept =
+        Rule { selector: Selector::Types(vec![Entry::TRANSIENT_TYPE.into()]), lifetime: Lifetime::Forever };
+    for (level, rules, expected) in [
+        (Settings::TRANSIENT_LEVEL, vec![], vec![2]),
+        (Settings::TRANSIENT_LEVEL, vec![category("a", Lifetime::Forever)], vec![2]),
+        (Settings::TRANSIENT_LEVEL, vec![kept], vec![1, 2]),
+        (Settings::TRANSIENT_LEVEL - 1, vec![], vec![1, 2]),
+    ] {
+        for is_set_first in [true, false] {
+            let mut log = Log::at_level(level);
+            if is_set_first {
+                log.set_rules(&rules);
+            }
+            log.append(transient());
+            log.append(event("x", "a:1"));
+            if !is_set_first {
+                log.set_rules(&rules);
+            }
+            log.age(HOUR / 2);
+            assert_eq!(log.load("a:1"), [1, 2]);
+            log.age(HOUR);
+            log.seal();
+            assert_eq!((log.load("a:1"), log.stored_through(2)), (expected.clone(), expected.clone()));
+            assert_eq!(log.state.history().rules.configured_policy().rules, rules);
+        }
+    }
+}
+
+#[test]
 fn a_more_lenient_rule_brings_nothing_back() {
     let mut log = Log::with_rules(&[
         jobs_expire(),
