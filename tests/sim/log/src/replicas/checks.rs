@@ -1,7 +1,7 @@
 //! What a user expects of the replicas. The checks use what was appended and applied, and not the log's record of the machine,
 //! except to learn from which index that record counts.
 
-use super::application::{Flaw, OWN_CATEGORY, Release, is_command};
+use super::application::{OWN_CATEGORY, is_command};
 use super::environment::Environment;
 use super::evidence::Evidence;
 use super::log::NAME;
@@ -34,6 +34,8 @@ pub(super) const PROGRESS: &str = "every start makes progress";
 pub const DETECTION_TIME: Duration = Duration::from_secs(42);
 /// After this time without a fault, the log knows of every replica that is ready.
 const LISTING_TIME: Duration = Duration::from_secs(4);
+/// A member has reported a restore after this time, even if it was cut off meanwhile.
+const REPORT_TIME: Duration = Duration::from_secs(30);
 
 impl Environment {
     pub(super) fn violate(&mut self, property: &'static str, evidence: String) {
@@ -165,12 +167,16 @@ impl Environment {
         }
     }
 
-    /// Until a release has saved a checkpoint with its new digest, a successor that diverges at once looks like one more change of
-    /// the digest. The log lists such a replica as unverified.
+    /// Without a scratch instance, only the restore at its start shows that a release's digests are comparable. That is lost if the
+    /// member restarts before it can report it. The log lists such a replica as unverified until another of its release starts.
     fn was_never_comparable(&self, replica: &Replica) -> bool {
         let standing = self.log.machine().map(|machine| machine.roster().standing(replica.id));
-        let Release { flaw, digest_scheme, .. } = replica.release;
-        flaw == Some(Flaw::ChangedApply) && digest_scheme > 0 && standing == Some(&Standing::Unverified)
+        let has_lost_restore = replica.restored_at.is_some_and(|(member, time)| {
+            let mut restarts =
+                self.evidence.restarts.range((member, time)..(member, time.after(REPORT_TIME)));
+            restarts.next().is_some()
+        });
+        !self.plan.stores_position && has_lost_restore && standing == Some(&Standing::Unverified)
     }
 
     /// Whether the log can learn that only one of two replicas has skipped an entry. Without comparable digests, that needs a

@@ -5,7 +5,7 @@ use super::situation::Situation;
 use crate::violation::Violation;
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::value::SystemEntryKind;
-use synod_log::{Digest, Index, Instant};
+use synod_log::{Digest, Index, Instant, MemberId};
 
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
@@ -28,6 +28,8 @@ pub(super) struct Evidence {
     pub(super) in_flight: BTreeSet<Index>,
     /// Whether a correct release has restored a state that is wrong. Nobody can then tell which replicas are right.
     pub(super) has_inherited_flaw: bool,
+    /// Which member has restarted, and when.
+    pub(super) restarts: BTreeSet<(MemberId, Instant)>,
     pub(super) broken_snapshots: BTreeSet<Digest>,
     /// Since when the replicas with these ids have differed.
     pub(super) differences: BTreeMap<(u64, u64), Instant>,

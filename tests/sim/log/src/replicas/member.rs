@@ -141,6 +141,7 @@ impl Member {
         }
         if env.fails(Situation::MemberRestarts, 1) {
             env.note(|| format!("{id:?} restarts"));
+            env.evidence.restarts.insert((id, env.now));
             (self.host, self.streams, self.action) = Default::default();
         }
     }

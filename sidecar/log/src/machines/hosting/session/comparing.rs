@@ -295,7 +295,8 @@ impl Session {
         self.comparing.has_rejected = true;
         let is_rare = self.comparing.last_hold.is_none_or(|time| view.now.since(time) >= SKIP_INTERVAL);
         let is_new = comparisons(view).is_some_and(|comparisons| !comparisons.skips.is_judged(index));
-        if is_rare && is_new && self.spec.may_save && self.has_peers(view) {
+        // A save that is already on its way would store the state without the entry, and let retention remove the entry.
+        if (is_rare || self.is_saving()) && is_new && self.spec.may_save && self.has_peers(view) {
             self.comparing.held_at = Some(index);
         }
     }

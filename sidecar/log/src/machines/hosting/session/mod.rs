@@ -133,7 +133,9 @@ impl Session {
     pub(super) fn succeed(&mut self, previous: Session) {
         // The replica may have lost the stream before the order to stop reached it.
         self.stop = previous.stop.filter(|stop| stop.cause.is_divergence());
-        if previous.spec.state == State::Valid && self.spec.state == State::Valid {
+        // A remote replica may have been at another member meanwhile, which alone knows what it has skipped there.
+        let is_seamless = self.spec.applied <= previous.searched;
+        if is_seamless && previous.spec.state == State::Valid && self.spec.state == State::Valid {
             self.comparing.continue_from(previous.comparing, self.spec.applied);
         }
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use subscriber::Subscriber;
 use synod_log::machines::{Cause, MachineAction, Ticket};
 use synod_log::value::{Append, Checkpoint, CheckpointOperation, Entry, Operation};
-use synod_log::{Digest, Index, Instant, Reply};
+use synod_log::{Digest, Index, Instant, MemberId, Reply};
 
 pub(super) const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 const PROPOSAL_DEADLINE: Duration = Duration::from_secs(3);
@@ -56,6 +56,8 @@ pub(super) struct Replica {
     pub(super) applied: Index,
     /// It has got the entries after this index on its present stream.
     pub(super) watched_after: Index,
+    /// The member through which it has last restored a checkpoint, and when.
+    pub(super) restored_at: Option<(MemberId, Instant)>,
     /// Whether the state is still the one from the pod's volume.
     pub(super) is_stored: bool,
     pub(super) is_started: bool,
@@ -87,6 +89,7 @@ impl Replica {
             ledger: Some(ledger),
             applied,
             watched_after: applied,
+            restored_at: None,
             is_stored,
             is_started: false,
             ready_at: None,
@@ -156,6 +159,7 @@ impl Replica {
         }
         (self.ledger, self.applied) = (env.log.snapshots[&checkpoint.digest].clone(), checkpoint.index);
         self.watched_after = checkpoint.index;
+        self.restored_at = Some((MemberId(self.member as u64 + 1), env.now));
         env.evidence.note_restore(&self.release, self.ledger.as_ref());
         self.ledger.is_some()
     }
