@@ -137,6 +137,16 @@ def test_a_task_that_was_revoked_before_its_worker_started_does_not_run(synod_lo
     assert (Path("runs").read_text().split(), queue.get().backlog) == (["kept", "open"], 0)
 
 
+def test_a_revoked_successor_of_a_delayed_task_does_not_run(synod_log, broker):
+    successor = (note.si("first").set(countdown=20) | note.si("successor")).apply_async(connection=broker)
+    app.control.revoke(successor.id, connection=broker)
+    queue = synod_log.queue("celery/celery/0")
+    assert queue.get().cancelled == 1
+    with worker("--pool", "solo", "--without-mingle"):
+        wait_until(lambda: queue.get().acknowledged == 2)
+    assert Path("runs").read_text().split() == ["first"]
+
+
 @pytest.mark.parametrize("is_temporary", [False, True])
 def test_another_connection_routes_by_a_binding_and_a_message_is_requeued(broker, is_temporary):
     queue = Queue("images", Exchange("media", "topic"), "image.*", auto_delete=is_temporary)

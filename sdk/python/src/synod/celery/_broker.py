@@ -61,7 +61,7 @@ def decode_message(entry: dict[str, Any]) -> RawMessage | None:
         return None
 
 
-def _due_time(message: RawMessage) -> datetime | None:
+def due_time(message: RawMessage) -> datetime | None:
     """A future ETA. One without a time zone is in UTC, as it is for the worker."""
     try:
         eta = datetime.fromisoformat(message["headers"]["eta"])
@@ -112,8 +112,8 @@ class Broker:
     def task_tag(self, task_id: str) -> str:
         return f"{self.namespace}:task/{crc32(task_id.encode()) % _TASK_TAGS}"
 
-    def stamped_tag(self) -> str:
-        return f"{self.namespace}:task/stamped"
+    def task_group_tag(self, group: str) -> str:
+        return f"{self.namespace}:task/{group}"
 
     def exchange_tag(self, exchange: str) -> str:
         return f"{self.namespace}:exchange/{exchange}"
@@ -130,7 +130,7 @@ class Broker:
         """
         parameters: dict[str, Any] = {"type": self.message_type(), "tags": tags}
         parameters["required_queues"] = [self.queue_name(queue, self._step(priority)) for queue in queues]
-        if (due := _due_time(message)) is not None:
+        if (due := due_time(message)) is not None:
             parameters["due_time"] = due.isoformat()
         key = message["properties"].pop(_RETRY_KEY, None) or uuid4().hex
         body = json.dumps(message).encode()

@@ -125,9 +125,7 @@ class Channel(virtual.Channel):
         if exchange:
             tags.append(self._broker.exchange_tag(exchange))
         if is_task and queues:
-            tags.append(self._broker.task_tag(str(message["headers"].get("id"))))
-            if message["headers"].get("stamps"):
-                tags.append(self._broker.stamped_tag())
+            tags += _revocations.task_tags(self._broker, message)
         # Any other message may be a reply to a temporary queue of another process, which must not become durable.
         required = queues - self._temporary if is_task else queues & self._broker.declared
         self._broker.publish(message, tags, required, priority)
