@@ -56,6 +56,21 @@ def test_a_failed_job_keeps_the_type_and_the_place_of_its_exception(synod_log):
     assert (dead.next_time - dead.start_time).total_seconds() == pytest.approx(3_600, abs=1)
 
 
+def test_a_hung_job_does_not_return_to_its_worker(synod_log):
+    queue, never, attempts = synod_log.queue("jobs"), threading.Event(), []
+    queue.create(Query(types=["hangs"]), lease=2, job_timeout=3)
+    synod_log.append("", type="hangs")
+
+    def handle(job):
+        attempts.append(job.attempt)
+        never.wait()
+
+    with pytest.raises(SynodError, match="has not stopped"):
+        queue.work(handle, concurrency=2, stop=threading.Event())
+    never.set()
+    assert attempts == [1]
+
+
 def test_a_hung_handler_ends_the_worker_after_its_healthy_jobs(synod_log):
     short, long, never, started = synod_log.queue("short"), synod_log.queue("long"), threading.Event(), []
     short.create(Query(types=["hangs"]), job_timeout=1, max_attempts=1)

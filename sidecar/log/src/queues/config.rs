@@ -16,6 +16,7 @@ use minicbor::{Decode, Encode};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
+const MIN_STOP_TIME: Duration = Duration::from_secs(5);
 const DEAD_LETTER_TTL: RangeInclusive<Duration> = Duration::from_secs(1)..=Duration::from_secs(365 * 86_400);
 pub(super) const LEASE_RULE: &str = "`lease` must be between 1 s and 24 h";
 
@@ -156,6 +157,15 @@ impl QueueConfig {
     /// these must not stay together: full jitter.
     pub fn redelivery_delay(&self, job: Index, attempts: u32) -> Duration {
         jitter(job, attempts, self.longest_delay(attempts).min(self.lease))
+    }
+
+    /// How long a job waits after an attempt that has reached its timeout without a word from its worker.
+    ///
+    /// The SDKs give such a handler one more lease to return, and then end the worker once its other jobs are finished. If the
+    /// worker got the job again meanwhile, it would wait for that attempt too, and take no job for a whole timeout. With a timeout
+    /// of at most one lease, the worker may just as well have died, so the job does not wait.
+    pub(super) fn stop_time(&self) -> Duration {
+        if self.attempt_timeout() > self.lease { self.lease.max(MIN_STOP_TIME) } else { Duration::ZERO }
     }
 
     /// The query once its widening has been applied.

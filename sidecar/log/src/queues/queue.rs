@@ -12,6 +12,7 @@ use crate::history::Range;
 use crate::limits;
 use crate::owner::Owner;
 use crate::query::TermHash;
+use crate::settings::Settings;
 use crate::state_machine::{ApplyError, Lease, Receipt};
 use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -378,7 +379,7 @@ impl Queue {
                 continue;
             }
             if job.is_leased() {
-                self.expire_lease(index, job, deadline, now);
+                self.expire_lease(index, job, deadline, now, format_level);
                 self.record_time_of_death(index, now, format_level);
             } else {
                 self.jobs.insert(index, Job { state: JobState::Ready, ..job });
@@ -387,9 +388,13 @@ impl Queue {
     }
 
     /// Ends an attempt whose lease ran out at `end`. The job has been taken out of the table.
-    fn expire_lease(&mut self, index: Index, mut job: Job, end: Duration, now: Duration) {
+    fn expire_lease(&mut self, index: Index, mut job: Job, end: Duration, now: Duration, format_level: u32) {
         (job.claim, job.has_returned) = (None, true);
+        let mut delay = self.config.redelivery_delay(index, job.attempts);
         if end >= self.attempt_deadline(&job) {
+            if format_level >= Settings::STOP_TIME_LEVEL {
+                delay += self.config.stop_time();
+            }
             // With a valid receipt, the worker could release the job and get the attempt back, so the job would run forever.
             job.token = None;
             job.error = "the attempt exceeded the queue's `timeout`".into();
@@ -401,7 +406,7 @@ impl Queue {
             return self.dead_letter(index, job, now);
         }
         let is_next_attempt_last = job.attempts + 1 == self.config.max_attempts;
-        let state = JobState::Delayed(log_time_after(end, self.config.redelivery_delay(index, job.attempts)));
+        let state = JobState::Delayed(log_time_after(end, delay));
         self.jobs.insert(
             index,
             Job { state, turn: self.next_turn(None), is_suspect: is_next_attempt_last, ..job },

@@ -202,6 +202,10 @@ fn extensions_end_at_the_timeout() {
     }
     let job = state.queues().all()["jobs"].record(Index(1)).unwrap();
     assert!(job.attempts == 1 && job.error.contains("`timeout`"), "{job:?}");
+    // The timeout was 20 s ago, and the handler has one lease to return.
+    assert!(claim(&mut state, 1, 1).is_empty());
+    wait(&mut state, 11_000);
+    assert_eq!(claim(&mut state, 1, 1).len(), 1);
 }
 
 #[test]
