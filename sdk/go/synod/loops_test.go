@@ -198,8 +198,15 @@ func TestTableWatchResumesAfterAnIndex(t *testing.T) {
 	ctx, client := within(t, time.Minute), synodtest.Start(t, 1).Client(0)
 	orPanic(client.Stream("t:a").Append(ctx, nil))
 	orPanic(client.Stream("t:b").Append(ctx, nil))
+	var position string
 	for update, err := range client.Table("t").WatchAfter(ctx, "", 1) {
 		assertPrints(t, "<nil> false 1 2", err, update.Reset, len(update.Rows), update.Through)
+		position = update.Position
+		break
+	}
+	orPanic(client.Stream("t:c").Append(ctx, nil))
+	for update, err := range client.Table("t").WatchFrom(ctx, "", position) {
+		assertPrints(t, "<nil> false 1 3", err, update.Reset, len(update.Rows), update.Through)
 		break
 	}
 }

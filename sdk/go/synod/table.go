@@ -131,8 +131,10 @@ type TableUpdate struct {
 	Rows []Row
 	// Stale: the member is unreachable or cut off from the leader, so the copy may be out of date until the next update.
 	Stale bool
-	// Through is the index at which the copy is then the table. Store it with the copy, and pass it to [Table.WatchAfter].
+	// Through is the index at which the copy is then the table.
 	Through uint64
+	// Position is where to resume: store it with the copy, and pass it to [Table.WatchFrom].
+	Position string
 }
 
 // ApplyTo updates a copy of the table, which must not be nil.
@@ -152,20 +154,28 @@ func (u TableUpdate) ApplyTo(values map[string][]byte) {
 // Watch iterates over updates of the keys that begin with prefix, until the context ends. The first has all rows, and so
 // has the next one after the watch fell behind retention. It reconnects by itself. An error is the last element.
 func (t *Table) Watch(ctx context.Context, prefix string) iter.Seq2[TableUpdate, error] {
-	return t.watch(ctx, prefix, nil)
+	return t.watch(ctx, prefix, nil, "")
 }
 
-// WatchAfter is like [Table.Watch], for a copy that is the table at the index after. The first update has only the later
-// changes, provided that the log still has them.
+// WatchFrom is like [Table.Watch], for a copy that was stored with this position. The first update has only the later
+// changes, provided that the log still has them. It fails with [ErrOtherLog] if the log was restored since.
+func (t *Table) WatchFrom(ctx context.Context, prefix, position string) iter.Seq2[TableUpdate, error] {
+	if position == "" {
+		return t.Watch(ctx, prefix)
+	}
+	// A request without an index stands for a caller without a copy. The member prefers the position.
+	return t.watch(ctx, prefix, new(uint64), position)
+}
+
+// WatchAfter is like [Table.WatchFrom], for a copy that is the table at the version after. It cannot detect a restore.
 func (t *Table) WatchAfter(ctx context.Context, prefix string, after uint64) iter.Seq2[TableUpdate, error] {
-	return t.watch(ctx, prefix, &after)
+	return t.watch(ctx, prefix, &after, "")
 }
 
-func (t *Table) watch(ctx context.Context, prefix string, start *uint64) iter.Seq2[TableUpdate, error] {
+func (t *Table) watch(ctx context.Context, prefix string, start *uint64, from string) iter.Seq2[TableUpdate, error] {
 	return func(yield func(TableUpdate, error) bool) {
-		after, accepted := start, start != nil
-		var position string
-		var through uint64
+		after, position, accepted := start, from, start != nil
+		var last TableUpdate
 		var isCurrent bool
 		var rows []Row
 		open := func(ctx context.Context) iter.Seq2[*synodpb.WatchTableResponse, *Error] {
@@ -178,10 +188,10 @@ func (t *Table) watch(ctx context.Context, prefix string, start *uint64) iter.Se
 			if rows = appendRows(rows, message.GetRows()); message.Through == nil {
 				return true
 			}
-			through = message.GetThrough()
-			update := TableUpdate{Reset: after == nil, Rows: rows, Through: through}
+			last = TableUpdate{Through: message.GetThrough(), Position: message.GetPosition()}
+			update := TableUpdate{Reset: after == nil, Rows: rows, Through: last.Through, Position: last.Position}
 			after, position, rows = message.Through, message.GetPosition(), nil
-			t.client.NotBefore(through)
+			t.client.NotBefore(last.Through)
 			isNews := update.Reset || len(update.Rows) > 0 || !isCurrent
 			isCurrent = true
 			return !isNews || yield(update, nil)
@@ -189,7 +199,7 @@ func (t *Table) watch(ctx context.Context, prefix string, start *uint64) iter.Se
 		stale := func() bool {
 			isNews := isCurrent
 			isCurrent = false
-			return !isNews || yield(TableUpdate{Stale: true, Through: through}, nil)
+			return !isNews || yield(TableUpdate{Stale: true, Through: last.Through, Position: last.Position}, nil)
 		}
 		err := follow(ctx, t.client, cmp.Or(t.validate(), validText("prefix", prefix)), open, receive, stale)
 		// Before any row of a list, it means that the log has lost rows, which another attempt cannot change.

@@ -163,9 +163,19 @@ def test_a_table_watch_resumes_after_an_index(synod_log):
     table = synod_log.table("t")
     table.put("a", "")
     with table.watch() as watch:
-        after = watch.next().through
+        first = watch.next()
     for key, expected in [(None, []), ("b", ["b"])]:
-        last = table.put(key, "") if key else after
-        with table.watch(after=after) as watch:
-            update = watch.next()
-        assert (update.reset, [row.key for row in update.rows], update.through) == (False, expected, last)
+        last = table.put(key, "") if key else first.through
+        for start in {"after": first.through}, {"position": first.position}:
+            with table.watch(**start) as watch:
+                update = watch.next()
+            assert (update.reset, [row.key for row in update.rows], update.through) == (False, expected, last)
+    with pytest.raises(SynodError, match="OTHER_LOG"):
+        table.watch(after=1_000)
+
+
+def test_a_table_watch_does_not_resume_in_another_log(synod_log):
+    with synod_log.table("t").watch() as watch:
+        position = watch.next().position
+    with Cluster(1) as other, other.client() as log, pytest.raises(SynodError, match="OTHER_LOG"):
+        log.table("t").watch(position=position)

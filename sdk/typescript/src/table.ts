@@ -34,12 +34,15 @@ export class TableUpdate {
   readonly rows: Row[];
   /** The member is unreachable or cut off from the leader, so the copy may be out of date until the next update. */
   readonly stale: boolean;
-  /** The copy is then the table at this index. Store it with the copy, and pass it to `Table.watch` as `after` to resume. */
+  /** The copy is then the table at this index. */
   readonly through: number;
+  /** Store it with the copy, and pass it to `Table.watch` to resume. */
+  readonly position: string;
 
   /** @internal */
-  constructor(reset: boolean, rows: Row[], through: number, stale = false) {
+  constructor(reset: boolean, rows: Row[], { through, position }: { through: number; position: string }, stale = false) {
     this.through = through;
+    this.position = position;
     this.stale = stale;
     this.reset = reset;
     this.rows = rows;
@@ -70,16 +73,27 @@ export interface ListRowsOptions extends ConsistencyOptions {
 
 /** The options of `Table.watch`. */
 export interface WatchTableOptions extends Pick<ListRowsOptions, "prefix" | "signal"> {
-  /** The first update has only the changes after this index, provided that the log still has them. */
+  /**
+   * That of an earlier update. The first update has only the later changes, provided that the log still has them. The watch fails
+   * with `OTHER_LOG` if the log was restored since.
+   */
+  position?: string | undefined;
+  /** Likewise for the changes after this version, but it cannot detect a restore. */
   after?: number | undefined;
 }
 
-const WATCH_OPTIONS = { prefix: validate.string, after: validate.integer, signal: validate.abortSignal };
+const WATCH_OPTIONS = {
+  prefix: validate.string,
+  position: validate.string,
+  after: validate.integer,
+  signal: validate.abortSignal,
+};
 
 /** What the caller of a watch has. */
 interface Copy {
   isCurrent: boolean;
   through: number;
+  position: string;
 }
 
 const LIST_OPTIONS = { ...CONSISTENCY_OPTIONS, prefix: validate.string, after: validate.string, limit: validate.integer };
@@ -156,27 +170,27 @@ export class Table {
 
   /** Watches the keys that begin with `prefix`. It reconnects by itself. The signal ends the watch with its reason. */
   watch(options?: WatchTableOptions): TableWatch {
-    const { prefix = "", after = null, signal } = validate.options(options, WATCH_OPTIONS);
+    const { prefix = "", position = "", after = null, signal } = validate.options(options, WATCH_OPTIONS);
     return startFeed(this.#channel, signal, async (buffer) => {
-      const copy = { isCurrent: false, through: 0 };
-      for (let start = after; ; start = null) await this.#receive(prefix, start, buffer, copy);
+      const copy = { isCurrent: false, through: 0, position };
+      // A request without `after` stands for a caller without a copy. The member prefers the position.
+      for (let start = position ? 0 : after; ; start = null) await this.#receive(prefix, start, buffer, copy);
     });
   }
 
   /** Resolves when the watch has fallen behind retention. */
   async #receive(prefix: string, start: number | null, buffer: FeedBuffer<TableUpdate>, copy: Copy): Promise<void> {
     let after = start;
-    let position = "";
     let isAccepted = start !== null;
     let rows: Row[] = [];
     const reopen = (): wire.WatchTableRequest => {
       rows = [];
-      return { table: this.name, prefix, after, position };
+      return { table: this.name, prefix, after, position: after === null ? "" : copy.position };
     };
     try {
       for await (const message of follow(this.#channel, "Tables/WatchTable", reopen, buffer.signal)) {
         if (message === "stale") {
-          if (copy.isCurrent) buffer.push([new TableUpdate(false, [], copy.through, true)]);
+          if (copy.isCurrent) buffer.push([new TableUpdate(false, [], copy, true)]);
           copy.isCurrent = false;
           continue;
         }
@@ -184,11 +198,10 @@ export class Table {
         for (const row of message.rows ?? []) rows.push(decodeRow(row));
         if (field(message, "through") === undefined) continue;
         copy.through = toNumber(message.through);
-        if (after === null || rows.length > 0 || !copy.isCurrent)
-          buffer.push([new TableUpdate(after === null, rows, copy.through)]);
+        copy.position = message.position ?? "";
+        if (after === null || rows.length > 0 || !copy.isCurrent) buffer.push([new TableUpdate(after === null, rows, copy)]);
         copy.isCurrent = true;
         after = copy.through;
-        position = message.position ?? "";
         rows = [];
         this.#channel.context.observeIndex(after);
         await buffer.writable();

@@ -159,8 +159,15 @@ test("a table watch resumes after an index", async () => {
   const table = cluster.client().table("t");
   const after = await table.put("a", "");
   await table.put("b", "");
-  for await (const { reset, rows, through } of table.watch({ after })) {
+  let stored = "";
+  for await (const { reset, rows, through, position } of table.watch({ after })) {
     assert.deepEqual([reset, rows.map(({ key }) => key), through], [false, ["b"], 2]);
+    stored = position;
+    break;
+  }
+  await table.put("c", "");
+  for await (const { reset, rows, through } of table.watch({ position: stored })) {
+    assert.deepEqual([reset, rows.map(({ key }) => key), through], [false, ["c"], 3]);
     break;
   }
 });

@@ -203,6 +203,7 @@ async fn each_update_of_a_resumed_watch_is_a_state_that_existed() {
             .unwrap();
     }
     let (mut updates, mut copy) = (table.watch_after("", after), BTreeMap::from([("0".to_owned(), 100)]));
+    let mut position = String::new();
     while !copy.contains_key("400") {
         let update = tokio::time::timeout(TIMEOUT, updates.try_next()).await.unwrap().unwrap().unwrap();
         let TableEvent::Changes(changes) = update.event else { panic!("{update:?}") };
@@ -215,11 +216,15 @@ async fn each_update_of_a_resumed_watch_is_a_state_that_existed() {
             };
         }
         assert_eq!(copy.values().sum::<u32>(), 100, "at {}", update.through);
+        position = update.position;
     }
+    log.client.append_entries(vec![table.entry("new", "0")], AppendOptions::default()).await.unwrap();
+    let update = table.watch_from("", &position).try_next().await.unwrap().unwrap();
+    assert!(matches!(&update.event, TableEvent::Changes(changes) if changes.len() == 1), "{update:?}");
     // Once the tombstones are purged, it can only deliver all rows.
     log.purge().await;
     let update = table.watch_after("", after).try_next().await.unwrap().unwrap();
-    assert!(matches!(update.event, TableEvent::Snapshot(rows) if rows.len() == 2));
+    assert!(matches!(update.event, TableEvent::Snapshot(rows) if rows.len() == 3));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -243,7 +248,7 @@ async fn consumer_stops_at_the_redaction_of_an_entry_that_it_has_passed() {
     let mut advised = 0_u64;
     for query in [None, orders(), Some(Query::types(["address"]))] {
         let error = consume(query, false).await.unwrap_err().to_string();
-        assert!(error.contains("COMPACTED") && error.contains("(1)"), "{error}");
+        assert!(error.contains("COMPACTED") && error.contains("indexes 1 to 1"), "{error}");
         let (_, advice) = error.split_once("advance the consumer to ").unwrap();
         advised = advice.split_once('.').unwrap().0.parse().unwrap();
     }
@@ -251,6 +256,36 @@ async fn consumer_stops_at_the_redaction_of_an_entry_that_it_has_passed() {
     assert!(consume(Some(Query::category("cart")), false).await.unwrap().is_empty());
     log.client.consumers().advance("search", advised).await.unwrap();
     assert!(consume(orders(), false).await.unwrap().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn consumer_of_types_stops_at_the_erasure_of_a_stream_that_it_has_copied() {
+    let log = Log::start("").await;
+    let consume = async || {
+        let query = Some(Query::types(["address"]));
+        let options = SubscribeOptions { query, until: Until::Tail, ..SubscribeOptions::default() };
+        let entries = log.client.subscribe_with(Start::Consumer("search".into()), options).await?;
+        entries.map_ok(|entry| entry.index).try_collect::<Vec<_>>().await
+    };
+    log.client.consumers().register("search").await.unwrap();
+    for (event_type, stream) in [("address", "user:1"), ("login", "user:2"), ("address", "user:3")] {
+        log.append(event_type, &[stream]).await;
+    }
+    log.client.consumers().advance("search", 2).await.unwrap();
+    for stream in ["user:2", "user:3"] {
+        log.client.stream(stream).erase(None).await.unwrap();
+    }
+    log.append("address", &["user:4"]).await;
+    assert_eq!(consume().await.unwrap(), [6], "it has got no entry of the erased streams");
+
+    log.client.consumers().advance("search", 6).await.unwrap();
+    log.client.stream("user:1").erase(None).await.unwrap();
+    log.append("address", &["user:5"]).await;
+    let error = consume().await.unwrap_err().to_string();
+    assert!(error.contains("tombstone at index 7") && error.contains("advance the consumer to 7"), "{error}");
+    log.client.consumers().advance("search", 7).await.unwrap();
+    assert_eq!(consume().await.unwrap(), [8]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

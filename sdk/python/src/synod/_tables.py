@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, MutableMapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
 from typing import TYPE_CHECKING
 
@@ -51,8 +51,10 @@ class TableUpdate:
     rows: Sequence[Row]
     #: The member is unreachable or cut off from the leader, so the copy may be out of date until the next update.
     stale: bool = False
-    #: The copy is then the table at this index. Store it with the copy, and pass it to `Table.watch` as `after` to resume.
+    #: The copy is then the table at this index.
     through: int = 0
+    #: Store it with the copy, and pass it to `Table.watch` to resume.
+    position: str = ""
 
     def apply_to(self, values: MutableMapping[str, bytes]) -> None:
         """Updates a copy of the table."""
@@ -101,18 +103,24 @@ class Table:
     def _options(self, key: str, options: StreamAppendOptions) -> AppendOptions:
         return stream_options(f"{self.name}:{_key(key)}", options)
 
-    def watch(self, prefix: str = "", *, after: int | None = None, timeout: float | None = None) -> Stream[TableUpdate]:
+    def watch(
+        self, prefix: str = "", *, position: str = "", after: int | None = None, timeout: float | None = None
+    ) -> Stream[TableUpdate]:
         """Updates of the keys that begin with `prefix`. The first has all rows, and so has the next one after the watch
         fell behind retention. Returns when the first has arrived, within `timeout`. It reconnects by itself.
 
-        With `after`, the first has only the changes after that index, provided that the log still has them."""
+        With the `position` of an earlier update, or `after` a version, the first has only the later changes, provided
+        that the log still has them. Only a position detects that the log was restored since, and fails with OTHER_LOG."""
         prefix, timeout = _validate.text("prefix", prefix), self._connection.timeout(timeout)
-        after = _validate.optional_integer("after", after)
+        position, after = _validate.text("position", position), _validate.optional_integer("after", after)
+        # A request without `after` stands for a caller without a copy. The member prefers the position.
+        start = (after or 0) if position else after
 
         def source(link: Link) -> Source[TableUpdate]:
-            request, through = tables_pb2.WatchTableRequest(table=self.name, prefix=prefix, after=after), None
+            request = tables_pb2.WatchTableRequest(table=self.name, prefix=prefix, after=start, position=position)
+            last = None
             while True:
-                through = yield from _updates(link, request, through)
+                last = yield from _updates(link, request, last)
                 request = tables_pb2.WatchTableRequest(table=self.name, prefix=prefix)
 
         return Stream(self._connection, source)._open(timeout)
@@ -142,24 +150,25 @@ class Table:
 
 
 def _updates(
-    link: Link, request: tables_pb2.WatchTableRequest, through: int | None
-) -> Generator[Page[TableUpdate], None, int | None]:
-    """Ends when the watch has fallen behind retention. `through`, which it returns, is None until the first update."""
+    link: Link, request: tables_pb2.WatchTableRequest, last: TableUpdate | None
+) -> Generator[Page[TableUpdate], None, TableUpdate | None]:
+    """Ends when the watch has fallen behind retention. `last`, which it returns, is the last update without its rows."""
     rows, is_accepted, was_stale = list[Row](), request.HasField("after"), link.is_stale
     try:
         for message in follow(link, link.connection.tables.WatchTable, request):
             if message is None:
                 rows = []
-                if through is not None and link.is_stale and not was_stale:
+                if last is not None and link.is_stale and not was_stale:
                     was_stale = True
-                    yield Page([TableUpdate(reset=False, rows=[], stale=True, through=through)])
+                    yield Page([replace(last, stale=True)])
                 continue
             is_accepted = True
             rows += map(_row, message.rows)
             if message.HasField("through"):
-                update = TableUpdate(not request.HasField("after"), rows, through=message.through)
-                is_news = update.reset or bool(rows) or was_stale or through is None
-                request.after, request.position, through, rows = message.through, message.position, message.through, []
+                update = TableUpdate(not request.HasField("after"), rows, False, message.through, message.position)
+                is_news = update.reset or bool(rows) or was_stale or last is None
+                request.after, request.position = message.through, message.position
+                last, rows = replace(update, reset=False, rows=[]), []
                 link.connection.observe(message.through)
                 if is_news:
                     was_stale = False
@@ -168,7 +177,7 @@ def _updates(
         # Before any row of a list, it means that the log has lost rows, which another attempt cannot change.
         if not is_accepted:
             raise
-    return through
+    return last
 
 
 def _key(key: str) -> str:

@@ -584,10 +584,10 @@ class AsyncTable(_Wrapper[Table]):
         return self._client.append(tombstone(False), **self._blocking._options(row_key, options))
 
     async def watch(
-        self, prefix: str = "", *, after: int | None = None, timeout: float | None = None
+        self, prefix: str = "", *, position: str = "", after: int | None = None, timeout: float | None = None
     ) -> AsyncStream[TableUpdate]:
         """See `synod.Table.watch`."""
-        return AsyncStream(await _awaited(Table.watch)(self, prefix, after=after, timeout=timeout))
+        return AsyncStream(await _awaited(Table.watch)(self, prefix, position=position, after=after, timeout=timeout))
 
 
 class AsyncClient(_Wrapper[Client]):

@@ -75,14 +75,16 @@ pub enum TableEvent {
     Resumed,
 }
 
-/// An event of [`Table::watch_after`].
+/// An event of [`Table::watch_from`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct TableUpdate {
     /// What to apply to the copy.
     pub event: TableEvent,
-    /// The copy is then the table at this index. Store it with the copy, and pass it as `after` to resume.
+    /// The copy is then the table at this index.
     pub through: u64,
+    /// Store it with the copy, and pass it to [`Table::watch_from`] to resume.
+    pub position: String,
 }
 
 /// A table. The row with the key `K` in the table `T` is the last entry of the stream `T:K`.
@@ -206,19 +208,38 @@ impl Table {
     /// Streams the rows whose keys begin with `prefix`, then their changes. The stream reconnects by itself, and ends after
     /// a final error.
     pub fn watch(&self, prefix: &str) -> BoxStream<'static, Result<TableEvent, RequestError>> {
-        Box::pin(self.watch_after(prefix, None).map_ok(|update| update.event))
+        Box::pin(self.watch_from(prefix, "").map_ok(|update| update.event))
     }
 
-    /// As [`Table::watch`], for a copy that outlives the watch. With `after`, it begins with the changes after that index, or with
-    /// all rows if the log no longer has those changes.
+    /// As [`Table::watch`], for a copy that outlives the watch. It begins with the changes after the position of an earlier update,
+    /// or with all rows if the position is empty or the log no longer has those changes. It fails with `Reason::OtherLog` if the log
+    /// was restored since.
+    pub fn watch_from(
+        &self,
+        prefix: &str,
+        position: &str,
+    ) -> BoxStream<'static, Result<TableUpdate, RequestError>> {
+        // A request without `after` stands for a caller without a copy. The member prefers the position.
+        self.updates(prefix, (!position.is_empty()).then_some(0), position)
+    }
+
+    /// As [`Table::watch_from`], for a copy that is the table at the version `after`. It cannot detect a restore.
     pub fn watch_after(
         &self,
         prefix: &str,
         after: impl Into<Option<u64>>,
     ) -> BoxStream<'static, Result<TableUpdate, RequestError>> {
-        let (after, position) = (after.into(), String::new());
-        let request =
-            WatchTableRequest { table: self.name.clone(), prefix: prefix.to_owned(), after, position };
+        self.updates(prefix, after.into(), "")
+    }
+
+    fn updates(
+        &self,
+        prefix: &str,
+        after: Option<u64>,
+        position: &str,
+    ) -> BoxStream<'static, Result<TableUpdate, RequestError>> {
+        let (table, prefix) = (self.name.clone(), prefix.to_owned());
+        let request = WatchTableRequest { table, prefix, after, position: position.to_owned() };
         let watcher = Watcher {
             table: self.clone(),
             request,
@@ -227,10 +248,12 @@ impl Table {
             complete: None,
             is_stale: after.map(|_| false),
             through: after.unwrap_or_default(),
+            position: position.to_owned(),
         };
         Box::pin(futures::stream::try_unfold(watcher, |mut watcher| async move {
             let event = watcher.next().await?;
-            Ok(Some((TableUpdate { event, through: watcher.through }, watcher)))
+            let update = TableUpdate { event, through: watcher.through, position: watcher.position.clone() };
+            Ok(Some((update, watcher)))
         }))
     }
 }
@@ -246,8 +269,9 @@ struct Watcher {
     complete: Option<TableEvent>,
     /// What the caller was last told; `None` before the first snapshot.
     is_stale: Option<bool>,
-    /// The index of the last event with rows that the caller has got.
+    /// The index and the position of the last event with rows that the caller has got.
     through: u64,
+    position: String,
 }
 
 impl Watcher {
@@ -262,6 +286,7 @@ impl Watcher {
             if let Some(event) = self.complete.take() {
                 self.is_stale.get_or_insert(false);
                 self.through = self.request.after.unwrap_or_default();
+                self.position.clone_from(&self.request.position);
                 return Ok(event);
             }
             let channel = &self.table.client.channels.requests;

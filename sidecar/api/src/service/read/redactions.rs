@@ -4,7 +4,9 @@ use super::pages::PAGE;
 use super::selection::Selection;
 use std::collections::BTreeMap;
 use synod_log::Index;
-use synod_log::query::{Query, TermHash};
+use synod_log::history::Range;
+use synod_log::query::{Query, QueryItem, TermHash};
+use synod_log::reads::Source;
 use synod_log::value::{Entry, LogEntry};
 use synod_member::failure;
 use synod_member::replica::driver::Handle;
@@ -15,9 +17,6 @@ use tokio::time::Instant;
 /// A message ends before the next marker once the markers have listed this many entries. One step of the follow-up lists at most a
 /// thousand tags, which bounds the size of a marker's entries.
 const MAX_LISTED: usize = 64;
-
-/// The number of indexes that an error names.
-const MAX_NAMED: usize = 32;
 
 /// Redacted entries by index, each with its marker and the term of its type.
 type Listed = BTreeMap<Index, (Entry, TermHash)>;
@@ -34,14 +33,56 @@ impl Redactions {
         Redactions { first, began_at }
     }
 
-    /// Shortens a page that ends at `through`, so that it has either only markers or none.
-    pub(super) fn separate_markers(entries: &mut Vec<(Index, LogEntry)>, through: &mut Index) {
+    /// Shortens a consumer's page that ends at `through`, so that it has only markers, only one tombstone that the consumer does not
+    /// select, or neither. Takes such a tombstone out, and returns it.
+    pub(super) fn separate_notices(
+        query: &Query,
+        entries: &mut Vec<(Index, LogEntry)>,
+        through: &mut Index,
+    ) -> Option<(Index, LogEntry)> {
         let is_marker = |(_, logged): &(Index, LogEntry)| logged.entry.redacted_stream().is_some();
+        let is_unselected =
+            |(_, logged): &(Index, LogEntry)| logged.entry.is_tombstone() && !query.matches(&logged.entry);
+        if entries.first().is_some_and(is_unselected) {
+            let tombstone = entries.drain(..).next()?;
+            *through = tombstone.0;
+            return Some(tombstone);
+        }
         let begins_with_marker = entries.first().is_some_and(is_marker);
-        if let Some(length) = entries.iter().position(|entry| is_marker(entry) != begins_with_marker) {
+        let is_other = |entry| is_marker(entry) != begins_with_marker || is_unselected(entry);
+        if let Some(length) = entries.iter().position(is_other) {
             *through = entries[length].0.previous();
             entries.truncate(length);
         }
+        None
+    }
+
+    /// Whether a consumer whose query names only types may have got an entry of the stream that this tombstone erases.
+    pub(super) async fn has_passed_erased_match(
+        &self,
+        selection: &Selection,
+        (index, tombstone): &(Index, LogEntry),
+        handle: &Handle,
+        deadline: Instant,
+    ) -> Result<bool, ReadError> {
+        // An erasure from before the subscription has hidden the entries that it has searched itself.
+        let passed = if *index <= self.began_at { self.first.previous() } else { *index };
+        let range = Range { after: Index(0), through: passed.min(*index) };
+        if range.through == Index(0) || *index <= selection.feed.unwrap_or_default().token.erasures {
+            return Ok(false);
+        }
+        let tags = Vec::from_iter(tombstone.entry.tags().map(String::from));
+        let untagged = selection.query.items.iter().filter(|item| item.tags.is_empty());
+        let items = untagged.map(|item| QueryItem { types: item.types.clone(), tags: tags.clone() });
+        let terms = Query { items: items.collect() }.terms(handle.hasher());
+        let search = |view: ReadView| {
+            let terms = terms.clone();
+            async move {
+                let last = view.state_index(range.through)?;
+                view.search(last, deadline, move |source| source.last_matches(&terms, range, 1)).await
+            }
+        };
+        Ok(!with_view(handle, deadline, search).await?.is_empty())
     }
 
     /// Takes the markers out of a page that ends at `through`, which it may shorten. Returns what they list.
@@ -90,15 +131,29 @@ impl Redactions {
 }
 
 /// The error of a consumer that has reached the markers of these entries, which end at `through`.
-pub(super) fn consumer_failure(redacted: &[v1::Entry], through: Index) -> Box<Failure> {
-    let mut indexes =
-        Vec::from_iter(redacted.iter().take(MAX_NAMED).map(|entry| entry.index.to_string())).join(", ");
-    if redacted.len() > MAX_NAMED {
-        indexes = format!("{indexes} and {} more", redacted.len() - MAX_NAMED);
-    }
+pub(super) fn redaction_failure(redacted: &[v1::Entry], through: Index) -> Box<Failure> {
+    let [first, last] = [redacted.first(), redacted.last()].map(|entry| entry.map_or(0, |entry| entry.index));
+    let advice = format!(
+        "an erasure has redacted entries that this consumer has passed: read the indexes {first} to {last} again, remove what \
+         you have copied from the entries that are now `redacted`"
+    );
+    consumer_failure(&advice, through)
+}
+
+/// The error of a consumer that has reached a tombstone which it does not select. The stream's name may be personal data.
+pub(super) fn erasure_failure(tombstone: Index) -> Box<Failure> {
+    let advice = format!(
+        "a stream of which this consumer has passed entries was erased: read its tombstone at index {}, remove what you have \
+         copied from that stream",
+        tombstone.0
+    );
+    consumer_failure(&advice, tombstone)
+}
+
+fn consumer_failure(advice: &str, through: Index) -> Box<Failure> {
     let message = format!(
-        "an erasure has redacted entries that this consumer has passed ({indexes}): remove what you have copied from them, and \
-         advance the consumer to {}. A projection gets such entries in `redact`. If the consumer keeps no copy, set `retained_only`",
+        "{advice}, and advance the consumer to {}. A projection is told of erasures without stopping. If the consumer keeps no \
+         copy, set `retained_only`",
         through.0
     );
     Failure { can_reload: Some(false), ..failure::rejected(Reason::Compacted, message) }.into()

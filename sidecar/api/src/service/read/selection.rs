@@ -12,7 +12,7 @@ use synod_log::Index;
 use synod_log::query::{Query, TermQuery};
 use synod_log::reads::{Feed, Moment, ResumeToken, StateFilter};
 use synod_log::retention::Footprint;
-use synod_log::value::LogEntry;
+use synod_log::value::{LogEntry, SystemEntryKind};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::{Page, ReadError, ReadView, Scan};
@@ -355,7 +355,9 @@ impl Selection {
             entries.retain(|(_, LogEntry { entry, .. })| match entry.redacted_stream() {
                 Some(_) => entry.redacted_by() > erasures && self.query.matches_notice(entry),
                 None if self.is_filtered() => {
-                    self.query.matches(entry) || self.has_notices && self.query.matches_notice(entry)
+                    let is_erasure = entry.system_kind() == Some(SystemEntryKind::Erase);
+                    self.query.matches(entry)
+                        || (self.has_notices || is_erasure) && self.query.matches_notice(entry)
                 }
                 None => !entry.is_system(),
             });

@@ -54,7 +54,7 @@ pub(super) async fn resolve(
     if let Some(position) = &position {
         consistency::catch_up(&handle, position, deadline).await?;
     }
-    if selection.has_notices && ends_at_tail {
+    if (selection.has_notices || selection.stops_at_redactions) && ends_at_tail {
         wait_for_markers(&handle, deadline).await?;
     }
     let coverage = resolve_coverage(&handle, selection, position.as_ref(), deadline).await?;

@@ -88,6 +88,8 @@ pub(crate) struct Message {
 struct Batch {
     entries: Vec<Entry>,
     redacted: Vec<Entry>,
+    /// Whether it ends with an erasure of which its consumer can be told only by an error.
+    ends_at_erasure: bool,
     /// It has all matches up to this index.
     through: Index,
     permit: Option<PagePermit>,
@@ -275,13 +277,16 @@ impl Subscription {
     async fn read(&mut self, through: Index) -> Result<Option<Message>> {
         let (from, deadline) = (self.next.0, self.last_message + HEARTBEAT);
         let range = Range { after: self.next.previous(), through };
-        let Batch { mut entries, redacted, through: searched, permit } = tokio::select! {
+        let Batch { mut entries, redacted, ends_at_erasure, through: searched, permit } = tokio::select! {
             biased;
             batch = self.batch(range, deadline) => batch?,
             () = self.shared.stopped() => return Err(failure::stopping().into()),
         };
         if self.selection.stops_at_redactions && !redacted.is_empty() {
-            return Err(redactions::consumer_failure(&redacted, searched));
+            return Err(redactions::redaction_failure(&redacted, searched));
+        }
+        if ends_at_erasure {
+            return Err(redactions::erasure_failure(searched));
         }
         self.next = searched.next();
         if let Some(time) = self.not_before {
@@ -309,9 +314,22 @@ impl Subscription {
         }
         let (mut entries, mut through, permit) = Box::pin(self.whole_appends(range, deadline)).await?;
         let mut redacted = Vec::new();
-        if self.selection.stops_at_redactions {
-            // The consumer gets all entries before its error, and none after it.
-            Redactions::separate_markers(&mut entries, &mut through);
+        // A consumer gets all entries before its error, and none after it.
+        if self.selection.stops_at_redactions
+            && let Some(tombstone) =
+                Redactions::separate_notices(&self.selection.query, &mut entries, &mut through)
+        {
+            drop(permit);
+            let search =
+                self.redactions.has_passed_erased_match(&self.selection, &tombstone, &self.handle, deadline);
+            let ends_at_erasure = Box::pin(search).await?;
+            return Ok(Batch {
+                entries: Vec::new(),
+                redacted: Vec::new(),
+                ends_at_erasure,
+                through,
+                permit: None,
+            });
         }
         if self.selection.keeps_copy() || self.selection.stops_at_redactions {
             let listed = Redactions::take_markers(&mut entries, &mut through);
@@ -327,6 +345,7 @@ impl Subscription {
         Ok(Batch {
             entries: self.selection.messages(entries),
             redacted: self.selection.messages(redacted),
+            ends_at_erasure: false,
             through,
             permit,
         })
@@ -419,7 +438,13 @@ async fn shared_batch(view: ReadView, range: Range) -> Result<Option<Batch>, Rea
     // The subscribers who wait for a permit then find this page in the cache.
     let permit = pages::acquire_permit().await;
     let pages = pages::encoded_pages(&view, range).await?;
-    Ok(pages.map(|(entries, through)| Batch { entries, redacted: Vec::new(), through, permit }))
+    Ok(pages.map(|(entries, through)| Batch {
+        entries,
+        redacted: Vec::new(),
+        ends_at_erasure: false,
+        through,
+        permit,
+    }))
 }
 
 /// Fails if the subscription cannot continue at `next`.

@@ -169,7 +169,8 @@ impl Service {
         let phase = match after {
             _ if has_position => watcher.subscribe(position, permit).await?,
             Some(after) => {
-                let position = Position::of_index(Index(after.min(u64::MAX - 1)));
+                let position = Position::of_index(Index(after));
+                self.check_within_log(Index(after), context).await?;
                 watcher.subscribe(watcher.text_of(position)?, permit).await?
             }
             None => {
@@ -188,5 +189,22 @@ impl Service {
             )
         };
         Ok(self.require_leader(Box::pin(with_flow_control(messages, SLOW_READER_TIMEOUT, slow))))
+    }
+
+    /// A copy from beyond the end of the log would be reported as current, and miss the changes up to its index.
+    async fn check_within_log(&self, after: Index, context: &RequestContext) -> Result<()> {
+        if after <= self.shared.handle().position().index {
+            return Ok(());
+        }
+        let (_, last) = consistency::read_point(&self.shared, None, context.deadline).await?;
+        if after <= last {
+            return Ok(());
+        }
+        let message = format!(
+            "`after` is beyond the end of the log at {}, so the copy is from another log or from before a restore: discard it, \
+             and watch without `after`",
+            last.0
+        );
+        Err(failure::rejected(Reason::OtherLog, message).into())
     }
 }
