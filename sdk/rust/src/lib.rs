@@ -433,6 +433,15 @@ impl Client {
         Ok(Tail { first_index: response.first_index, last_index: response.last_index })
     }
 
+    /// Returns the highest index at which a purge has removed the tombstone of a deletion; 0 if none has. A copy of the log that
+    /// ends before this index has missed that deletion.
+    ///
+    /// # Errors
+    /// As [`Client::bounds`].
+    pub async fn last_purged_tombstone(&self) -> Result<u64, RequestError> {
+        Ok(read::tail(&self.channels.requests, self.timeout, None).await?.last_purged_tombstone())
+    }
+
     /// Makes later [`Consistency::Sequential`] reads of this client include at least `index`. Use it for an
     /// index that came from elsewhere, such as another process.
     pub fn not_before(&self, index: u64) {

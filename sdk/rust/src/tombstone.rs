@@ -1,6 +1,5 @@
 //! Tombstones: the entries that end a stream.
 
-use crate::{Client, RequestError, read};
 use synod_proto::v1;
 
 /// How an entry ends its stream.
@@ -12,17 +11,6 @@ pub enum Tombstone {
     Erase,
     /// The stream has exceeded the `maxIdle` of its retention rule. Only the log appends this.
     Idle,
-}
-
-impl Client {
-    /// Returns the highest index at which a purge has removed the tombstone of a deletion; 0 if none has. A copy of the log that
-    /// ends before this index has missed that deletion.
-    ///
-    /// # Errors
-    /// As [`Client::bounds`].
-    pub async fn last_purged_tombstone(&self) -> Result<u64, RequestError> {
-        Ok(read::tail(&self.channels.requests, self.timeout, None).await?.last_purged_tombstone())
-    }
 }
 
 impl Tombstone {
