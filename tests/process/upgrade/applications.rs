@@ -262,7 +262,8 @@ async fn upgrade_roll_back_and_upgrade(has_kills: bool) {
     upgrade.assert_restores(OLD_LEVEL, "old-from-new").await;
     upgrade.roll(OLD_LEVEL).await;
     upgrade.roll(NEW_LEVEL).await;
-    let counters = [upgrade.start_counter(0).await, upgrade.start_counter(1).await];
+    // Not at the second member, where the last release will serve the socket for a moment. These replicas would stop at that.
+    let counters = [upgrade.start_counter(0).await, upgrade.start_counter(2).await];
     upgrade.assert_machines_are_unchecked().await;
 
     until("every member has said that it reads the next level", || raise_level(&upgrade.cluster, NEW_LEVEL))
@@ -277,7 +278,7 @@ async fn upgrade_roll_back_and_upgrade(has_kills: bool) {
     let counts = upgrade.applications.finish(&upgrade.cluster.members[0]).await;
     println!("{} {}: {counts}", upgrade.restarts, if has_kills { "kills" } else { "restarts" });
     assert_ne!(counts["sdk"], env!("CARGO_PKG_VERSION"), "the applications have the SDK of the last release");
-    let late = upgrade.start_counter(2).await;
+    let late = upgrade.start_counter(1).await;
     for counter in counters.iter().chain([&late]) {
         assert_eq!(counts["counted"], counter.query(|counter| counter.0).await.unwrap());
     }
