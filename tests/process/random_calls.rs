@@ -160,6 +160,10 @@ fn valid_base(message: &str) -> Option<Vec<u8>> {
         "RetryJobsRequest" => {
             RetryJobsRequest { queue: name, indexes: vec![1], all_dead: false }.encode_to_vec()
         }
+        "UpdateMachineRequest" => {
+            UpdateMachineRequest { name: "bank".into(), clear_stops: true, ..Default::default() }
+                .encode_to_vec()
+        }
         "ClaimRequest" => ClaimRequest { queues: vec![name], ..Default::default() }.encode_to_vec(),
         "PutScheduleRequest" => {
             let config =
@@ -408,6 +412,7 @@ async fn random_requests_fail_only_with_a_reason() {
     let client = cluster.members[0].client();
     client.append("the first entry").await.unwrap();
     let _held = client.lock("held").acquire(crate::coordination::lasting("")).await.unwrap();
+    crate::machine_commands::start_bank(&cluster.members[0], "bank", "v1").await.unwrap().close();
     let mut generator = Generator(seed);
     let (mut judged, mut local) = (0, 0);
     let mut reasons = BTreeSet::new();
