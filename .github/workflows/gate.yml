@@ -18,7 +18,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the linters of `make verify` need their baseline commit
           persist-credentials: false
@@ -30,7 +30,7 @@ jobs:
       - name: Let the runner's user read what root wrote
         if: always()
         run: sudo chown -R "$USER" ~/.cache/synod target
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: logs

@@ -46,7 +46,7 @@ jobs:
           - suite NAME=fault-pairs
           - suite NAME=chaos FOR=1h
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the suites upgrade and e2e build the last release
           persist-credentials: false
@@ -58,7 +58,7 @@ jobs:
       - name: Let the runner's user read what root wrote
         if: always()
         run: sudo find ~/.cache/synod . -user root -exec chown -h "$USER" {} + || true
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: reports-${{ strategy.job-index }}
@@ -78,7 +78,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
@@ -104,13 +104,13 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/setup
         with:
           cache-name: kind
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
         with:
           version: v4.2.0
       - name: Start kind, with Kubernetes 1.34
@@ -129,7 +129,7 @@ jobs:
       - run: make suite NAME=external CONTEXT=kind-kind REGISTRY=localhost:5000/synod
       - if: failure()
         run: kind export logs target/kind
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: kind-logs
@@ -140,7 +140,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: rustup toolchain install && rustup target add aarch64-unknown-linux-gnu

@@ -13,25 +13,25 @@ runs:
     - name: Install the Rust of rust-toolchain.toml
       shell: bash
       run: rustup toolchain install
-    - uses: actions/setup-go@v5
+    - uses: actions/setup-go@v7
       with:
         go-version: '1.26'
         cache: false
-    - uses: actions/setup-python@v5
+    - uses: actions/setup-python@v7
       with:
         python-version: '3.11'
-    - uses: actions/setup-node@v4
+    - uses: actions/setup-node@v7
       with:
         node-version: '20'
-    - uses: actions/setup-java@v4
+    - uses: actions/setup-java@v6
       with:
         distribution: temurin
         java-version: '17'
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none
     # Each tool's folder is named by its version, so an older cache is safe to restore.
-    - uses: actions/cache@v4
+    - uses: actions/cache@v6
       with:
         path: ~/.cache/synod
         key: tools-${{ inputs.cache-name }}-${{ hashFiles('Makefile', 'docs/site/install', 'tests/repository/lint', 'tests/kubernetes/cluster/programs/**', 'tests/kubernetes/cluster/src/programs/**', 'sdk/**', 'tests/process/stock/**') }}
