@@ -30,6 +30,10 @@ jobs:
       - uses: actions/upload-pages-artifact@v5
         with:
           path: target/docs/site
+      - uses: ./.github/actions/save-tools
+        if: always()
+        with:
+          job-status: ${{ job.status }}
 
   publish:
     if: github.event_name == 'push'

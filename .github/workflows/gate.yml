@@ -35,3 +35,7 @@ jobs:
         with:
           name: logs
           path: target/cluster/*/log
+      - uses: ./.github/actions/save-tools
+        if: always()
+        with:
+          job-status: ${{ job.status }}

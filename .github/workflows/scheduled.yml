@@ -71,6 +71,10 @@ jobs:
             target/network/*/history.jsonl
             target/ui
             tests/fuzz/artifacts
+      - uses: ./.github/actions/save-tools
+        if: always()
+        with:
+          job-status: ${{ job.status }}
 
   # NEVER RUN: this job and the next were written without access to Docker or to GitHub's runners.
   kind-install:
@@ -98,6 +102,10 @@ jobs:
           grep '"text":"hello"' output
       - if: failure()
         run: kubectl describe paxos,pods --all-namespaces
+      - uses: ./.github/actions/save-tools
+        if: always()
+        with:
+          job-status: ${{ job.status }}
 
   kind:
     name: make suite NAME=external on kind (never run)
@@ -134,6 +142,10 @@ jobs:
         with:
           name: kind-logs
           path: target/kind
+      - uses: ./.github/actions/save-tools
+        if: always()
+        with:
+          job-status: ${{ job.status }}
 
   arm64:
     name: make suite NAME=arm64

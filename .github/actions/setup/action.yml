@@ -1,5 +1,5 @@
 name: Set up toolchains
-description: Installs the toolchains that the suites need, and restores the cache of pinned tools.
+description: Installs the toolchains that the suites need, and restores the cache of pinned tools, which the action `save-tools` saves.
 inputs:
   cache-name:
     description: Separates the caches of jobs that install different tools.
@@ -22,7 +22,7 @@ runs:
         python-version: '3.11'
     - uses: actions/setup-node@v7
       with:
-        node-version: '20'
+        node-version: '20' # the oldest that the TypeScript SDK supports
     - uses: actions/setup-java@v6
       with:
         distribution: temurin
@@ -31,8 +31,15 @@ runs:
       with:
         init-shell: none
     # Each tool's folder is named by its version, so an older cache is safe to restore.
-    - uses: actions/cache@v6
+    - id: tools
+      uses: actions/cache/restore@v6
       with:
         path: ~/.cache/synod
         key: tools-${{ inputs.cache-name }}-${{ hashFiles('Makefile', 'docs/site/install', 'tests/repository/lint', 'tests/kubernetes/cluster/programs/**', 'tests/kubernetes/cluster/src/programs/**', 'sdk/**', 'tests/process/stock/**') }}
         restore-keys: tools-${{ inputs.cache-name }}-
+    - name: Tell `save-tools` which key is missing
+      if: steps.tools.outputs.cache-hit != 'true'
+      shell: bash
+      env:
+        KEY: ${{ steps.tools.outputs.cache-primary-key }}
+      run: echo "MISSING_TOOLS_KEY=$KEY" >> "$GITHUB_ENV"
