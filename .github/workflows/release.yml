@@ -20,6 +20,7 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install
       - run: release/programs
+      - run: release/test-programs target/programs/*
       - uses: actions/upload-artifact@v7
         with:
           name: programs-${{ matrix.runner }}
