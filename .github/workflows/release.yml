@@ -55,6 +55,8 @@ jobs:
         run: |
           "$(release/crane)" auth login "${REGISTRY%%/*}" --username "$USERNAME" --password-stdin <<< "$PASSWORD"
       - run: make release PROGRAMS=target/programs REGISTRY="$REGISTRY"
+        env:
+          REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
       - run: release/test-sdks target/dist
       - name: Draft the release
         env:
