@@ -80,12 +80,12 @@ pub(crate) fn document(part: &str, exposition: &str) {
     assert!(found == wanted, "docs/reference/metrics.md is out of date: run `make fix`\n{wanted}");
 }
 
-/// The programs of Prometheus.
-pub(crate) fn programs() -> PathBuf {
-    let find = root().join("tests/tools/prometheus");
+/// The path of the program `prometheus` or `promtool`.
+pub(crate) fn program(name: &str) -> PathBuf {
+    let find = root().join("tests/tools").join(name);
     let found = Command::new(find).stderr(Stdio::inherit()).output().unwrap();
-    assert!(found.status.success(), "Prometheus is missing");
-    PathBuf::from(String::from_utf8(found.stdout).unwrap().trim())
+    assert!(found.status.success(), "{name} is missing");
+    PathBuf::from(String::from_utf8(found.stdout).unwrap().trim()).join(name)
 }
 
 /// A Prometheus that scrapes one process, with the labels that the chart's monitors give to a member.
@@ -116,9 +116,16 @@ impl Prometheus {
             }],
         });
         // JSON is YAML.
-        fs::write(dir.join("prometheus.yaml"), config.to_string()).unwrap();
-        let mut command = Command::new(programs().join("prometheus"));
+        Prometheus::with_config(dir, address, &config.to_string())
+    }
+
+    /// Starts it in `dir` with this configuration.
+    pub(crate) fn with_config(dir: &Path, address: SocketAddr, config: &str) -> Prometheus {
+        fs::write(dir.join("prometheus.yaml"), config).unwrap();
+        let mut command = Command::new(program("prometheus"));
         command.current_dir(dir).args(["--config.file=prometheus.yaml", "--storage.tsdb.path=data"]);
+        // If the test runs in a pod, Prometheus must not discover that pod's cluster.
+        command.env_remove("KUBERNETES_SERVICE_HOST");
         command.args(["--log.level=warn", &format!("--web.listen-address={address}")]);
         Prometheus { process: command.stdin(Stdio::null()).spawn().unwrap(), address }
     }

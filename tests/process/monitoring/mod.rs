@@ -9,7 +9,7 @@ use std::process::Command;
 
 use crate::common::{free_address, id, stderr};
 use crate::remote::{SecuredCluster, entry, grant, with_token};
-use live::{Prometheus, dashboard, document, get, metrics_in, programs, root};
+use live::{Prometheus, dashboard, document, get, metrics_in, program, root};
 use synod_client::AppendOptions;
 
 /// Largest number of alerts: more are not read.
@@ -22,10 +22,26 @@ const ALERT_TESTS: [&str; 2] =
 #[ignore = "suite: process"]
 fn alerts_fire_when_they_should() {
     let rules = ALERT_TESTS.map(|file| root().join(file));
-    let tested =
-        Command::new(programs().join("promtool")).args(["test", "rules"]).args(rules).output().unwrap();
+    let tested = Command::new(program("promtool")).args(["test", "rules"]).args(rules).output().unwrap();
     let reported = String::from_utf8_lossy(&tested.stdout) + String::from_utf8_lossy(&tested.stderr);
     assert!(tested.status.success(), "{reported}");
+}
+
+/// Prometheus exits if it rejects its configuration, as Debian's does, which has no Kubernetes discovery.
+/// `tests/kubernetes/e2e/tests/monitoring.rs` checks what the configuration discovers.
+#[test]
+#[ignore = "suite: interop"]
+fn prometheus_loads_the_scrape_config_of_the_manual() {
+    let page = fs::read_to_string(root().join("docs/operate/monitor.md")).unwrap();
+    let (_, rest) = page.split_once("```yaml scrape.yaml\n").unwrap();
+    let (scrape, _) = rest.split_once("```").unwrap();
+    let (dir, address) = (tempfile::tempdir().unwrap(), free_address());
+    // The third job lets the test ask Prometheus about itself.
+    let own_job =
+        format!("  - {{job_name: own, scrape_interval: 1s, static_configs: [{{targets: ['{address}']}}]}}");
+    let prometheus = Prometheus::with_config(dir.path(), address, &format!("{scrape}{own_job}\n"));
+    let what = "the configuration is loaded, which needs conda-forge's Prometheus, and so micromamba";
+    prometheus.has(what, "prometheus_config_last_reload_successful == 1");
 }
 
 /// Each alert has tests, and a page that says what to do.

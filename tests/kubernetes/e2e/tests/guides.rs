@@ -7,7 +7,7 @@ mod page;
 use std::fs;
 use std::path::Path;
 
-use page::{On, PAGES, Shell, follow, runbooks_of};
+use page::{On, PAGES, Shell, blocks, follow, runbooks_of};
 use synod_e2e::Test;
 use synod_e2e::s3::S3Server;
 
@@ -87,6 +87,13 @@ fn release_guide_works_on_kubernetes() {
     let test = Test::new("release-guide");
     test.install_operator();
     follow_on_cluster(&test, RELEASE, |text| text.replace("image: busybox:1", "image: localhost/busybox:1"));
+}
+
+/// The content of a file that a page asks its reader to save.
+pub(super) fn file_on_page(page: &str, file: &str) -> String {
+    let text = fs::read_to_string(synod_e2e::root().join(page)).unwrap();
+    let block = blocks(&text).into_iter().find(|block| block.info.get(1).is_some_and(|name| name == file));
+    block.unwrap_or_else(|| panic!("{page} has no {file}")).text
 }
 
 /// Runs a page's commands in the test's namespace. `known` replaces the page's placeholders.

@@ -20,6 +20,7 @@ mod kubernetes;
 mod kustomize;
 mod last_release;
 mod machines;
+mod monitoring;
 mod objects;
 mod placement;
 mod platforms;
