@@ -13,6 +13,8 @@ use synod_e2e::nodes::PolicyEnforcement;
 use synod_e2e::remote_clients::RemoteClients;
 use synod_e2e::synod::{PODS, SYSTEM, condition};
 
+use crate::guides::file_on_page;
+
 /// Admission policies that assign users to the pods of one namespace and reject all others.
 const PLATFORM: &str = include_str!("platforms/platform.yaml");
 /// The first user and group of the namespace's range.
@@ -150,6 +152,38 @@ fn exclusive_voters_are_spread_over_three_zones() {
         nodes.insert(node);
     }
     assert_eq!(nodes.len(), 3, "{members:?}");
+}
+
+/// Three nodes in two zones would satisfy a spread over hosts. With the manual's constraints, the third member waits for a third zone.
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn exclusive_recipe_of_the_manual_requires_three_zones() {
+    let test = Test::new("required-zones");
+    test.install_operator();
+    let _zones = Zones::new(&test);
+    test.kubectl(&["label", "node", "node2", "topology.kubernetes.io/zone=zone-of-node1", "--overwrite"]);
+    test.apply(&file_on_page("docs/operate/zones.md", "spread.yaml").replace("orders", "log"));
+
+    let used = test.wait("two scheduled pods, and one that the constraints keep pending", 120, || {
+        let (mut used, mut is_one_held) = (BTreeSet::new(), false);
+        for name in PODS {
+            let pod = test.find("pod", name)?;
+            match pod["spec"]["nodeName"].as_str() {
+                Some(node) => assert!(used.insert(node.to_owned()), "two members share {node}"),
+                None => {
+                    let message = condition(&pod, "PodScheduled")?["message"].as_str()?;
+                    is_one_held |= message.contains("topology spread constraints");
+                }
+            }
+        }
+        assert!(!(used.contains("node1") && used.contains("node2")), "two members share a zone");
+        (is_one_held && used.len() == 2).then_some(used)
+    });
+
+    let free = if used.contains("node1") { "node2" } else { "node1" };
+    test.kubectl(&["label", "node", free, "topology.kubernetes.io/zone=third", "--overwrite"]);
+    test.wait_log("log", 3);
+    test.wait_condition("ZoneRedundant", "Healthy", "survives");
 }
 
 #[test]
