@@ -58,6 +58,7 @@ jobs:
         env:
           REPOSITORY_URL: ${{ github.server_url }}/${{ github.repository }}
       - run: release/test-sdks target/dist
+      - run: release/test-install target/dist ^release-
       - name: Draft the release
         env:
           GH_TOKEN: ${{ github.token }}

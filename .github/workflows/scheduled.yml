@@ -29,6 +29,7 @@ jobs:
           - suite NAME=spec
           - suite NAME=conformance
           - suite NAME=interop
+          - suite NAME=install
           - suite NAME=upgrade
           - suite NAME=backup
           - suite NAME=streams

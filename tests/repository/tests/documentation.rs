@@ -41,7 +41,8 @@ fn installs_from_registry(line: &str) -> bool {
         // Helm's first argument is the name of the release.
         let mut charts =
             ["helm install", "helm upgrade"].into_iter().filter_map(|helm| arguments(helm)?.nth(1));
-        !command.contains("--path ") && (packages.any(is_our_package) || charts.any(is_our_package))
+        let names_its_source = command.contains("--path ") || command.contains("--git ");
+        !names_its_source && (packages.any(is_our_package) || charts.any(is_our_package))
     })
 }
 
@@ -75,6 +76,7 @@ fn install_commands_are_told_apart() {
         "`pip install ./sdk/python` installs `synod`.",
         "RUN npm install synod-client.tgz",
         "cargo install --path operator --bin kubectl-synod",
+        "cargo add --git URL synod-client",
         "helm install synod charts/synod --namespace synod-system",
     ] {
         assert!(!installs_from_registry(line), "{line}");
