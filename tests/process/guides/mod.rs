@@ -238,6 +238,12 @@ fn sharding() {
 
 #[test]
 #[ignore = "suite: interop"]
+fn hosts() {
+    works("docs/operate/hosts.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
 fn analytics() {
     works("docs/guides/analytics.md");
 }

@@ -68,6 +68,7 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/operate/release.md",
     "docs/operate/gitops.md",
     "docs/operate/sharding.md",
+    "docs/operate/hosts.md",
     "docs/guides/local-kubernetes.md",
 ];
 
