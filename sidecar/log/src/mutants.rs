@@ -362,6 +362,11 @@ bugs! {
     TickByLeadersClock = "tick-by-leaders-clock",
     FirstTickUncorrected = "first-tick-uncorrected",
     PutDropsDueTick = "put-drops-due-tick",
+    StaleCandidatePromised = "stale-candidate-promised",
+    StoppingSuccessorChosen = "stopping-successor-chosen",
+    CancelledForwardKeepsItsSize = "cancelled-forward-keeps-its-size",
+    EntryTimeByLeadersClock = "entry-time-by-leaders-clock",
+    DemotedVoterReleasedEarly = "demoted-voter-released-early",
 }
 
 static ACTIVE: AtomicUsize = AtomicUsize::new(usize::MAX);

@@ -103,6 +103,7 @@ fn change() -> impl Strategy<Value = Change> {
         (any::<u64>(), "[a-z0-9-]{0,40}")
             .prop_map(|(m, name)| Change::AddLearner { member: MemberId(m), name }),
         any::<u64>().prop_map(|m| Change::Promote { member: MemberId(m) }),
+        any::<u64>().prop_map(|m| Change::Demote { member: MemberId(m) }),
         any::<u64>().prop_map(|m| Change::Remove { member: MemberId(m) }),
     ]
 }

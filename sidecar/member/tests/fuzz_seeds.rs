@@ -81,6 +81,10 @@ pub(crate) fn all_seeds() -> Vec<Seed> {
         let bytes = (1..40 + at * 23).map(|n| mix(n ^ n.rotate_left(17) ^ (at << 32)));
         seeds.push(("accepted", format!("seed-{at:02}"), bytes.collect()));
     }
+    let change = Change::Demote { member: MemberId(3) };
+    let demotion =
+        Value::Configuration(ConfigurationEntry { expected_version: 1, operation: [1; 16], change });
+    seeds.push(("value", "seed-demote-voter".into(), demotion.encode().to_vec()));
     seeds.extend(dead_letter_ttl_seeds());
     seeds.extend(machine_seeds());
     seeds.extend(requests());

@@ -101,6 +101,8 @@ pub struct Status {
     pub damaged: Vec<Slot>,
     /// Whether this member has caught up with a leader since it started.
     pub caught_up_once: bool,
+    /// Whether the newest configuration governs the next slot, and the leader needs no voter that it has demoted.
+    pub is_configuration_in_force: bool,
     /// Other members.
     pub peers: Vec<PeerStatus>,
     /// Removed members that the state still lists.

@@ -39,7 +39,9 @@ macro_rules! note {
 fn note_value(kinds: &mut Kinds, value: &Value) {
     note!(kinds, value, Value: NoOp | LeaderStart | Batch | Configuration | SnapshotPoint | Trim | Recovered);
     match value {
-        Value::Configuration(entry) => note!(kinds, &entry.change, Change: AddLearner | Promote | Remove),
+        Value::Configuration(entry) => {
+            note!(kinds, &entry.change, Change: AddLearner | Promote | Remove | Demote)
+        }
         Value::Batch { commands, .. } => {
             for command in commands {
                 note_operation(kinds, &command.operation);

@@ -74,6 +74,7 @@ audit!(Admin {
         join(JoinRequest) -> JoinResponse = "Join", |r| log_id(&r.cluster_id);
         add_learner(ChangeRequest) -> ChangeResponse = "AddLearner", member;
         promote(ChangeRequest) -> ChangeResponse = "Promote", member;
+        demote_voter(ChangeRequest) -> ChangeResponse = "DemoteVoter", member;
         remove_member(ChangeRequest) -> ChangeResponse = "RemoveMember", member;
         transfer_leader(TransferLeaderRequest) -> TransferLeaderResponse = "TransferLeader",
             |r| r.to.map(|to| format!("member {}", MemberId(to))).unwrap_or_default();

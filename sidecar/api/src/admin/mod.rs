@@ -419,6 +419,13 @@ impl Admin for AdminService {
         self.change(request, |member, _| Change::Promote { member }).await
     }
 
+    async fn demote_voter(
+        &self,
+        request: Request<ChangeRequest>,
+    ) -> Result<Response<ChangeResponse>, Status> {
+        self.change(request, |member, _| Change::Demote { member }).await
+    }
+
     async fn remove_member(
         &self,
         request: Request<ChangeRequest>,

@@ -104,15 +104,23 @@ pub enum Change {
         #[n(0)]
         member: MemberId,
     },
+    /// Makes a voter a learner, which keeps serving its clients.
+    #[n(3)]
+    Demote {
+        /// The voter.
+        #[n(0)]
+        member: MemberId,
+    },
 }
 
 impl Change {
     /// The member that the change concerns.
     pub fn member(&self) -> MemberId {
         match self {
-            Change::AddLearner { member, .. } | Change::Promote { member } | Change::Remove { member } => {
-                *member
-            }
+            Change::AddLearner { member, .. }
+            | Change::Promote { member }
+            | Change::Remove { member }
+            | Change::Demote { member } => *member,
         }
     }
 }
@@ -140,7 +148,7 @@ impl ConfigurationEntry {
         inject!(UndecodableProposed, return Ok(()));
         match &self.change {
             Change::AddLearner { name, .. } => Ok(names::check(name)?),
-            Change::Promote { .. } | Change::Remove { .. } => Ok(()),
+            Change::Promote { .. } | Change::Remove { .. } | Change::Demote { .. } => Ok(()),
         }
     }
 }
@@ -169,7 +177,10 @@ pub enum ChangeRejected {
     /// The member to promote is a voter already.
     #[error("{0} is a voter already")]
     AlreadyVoter(MemberId),
-    /// The member to remove is the last voter.
+    /// The member to demote is a learner already.
+    #[error("{0} is a learner already")]
+    AlreadyLearner(MemberId),
+    /// The member to remove or demote is the last voter.
     #[error("{0} is the last voter: a cluster keeps at least one")]
     LastVoter(MemberId),
     /// The new member's name breaks the rule for names.
@@ -232,6 +243,14 @@ impl Configurations {
     /// The configurations from `version` on, oldest first.
     pub fn since(&self, version: u64) -> &[Configuration] {
         &self.all[self.all.partition_point(|c| c.version < version)..]
+    }
+
+    /// Whether `configuration` has made a voter a learner.
+    pub fn is_demotion(&self, configuration: &Configuration) -> bool {
+        let Some(previous) = self.since(configuration.version.saturating_sub(1)).first() else {
+            return false;
+        };
+        configuration.members.iter().any(|(id, member)| !member.voter && previous.is_voter(*id))
     }
 
     /// All configurations, oldest first.
@@ -346,11 +365,18 @@ impl Configurations {
             }
             Change::Remove { member } => {
                 let gone = members.remove(member).ok_or(ChangeRejected::UnknownMember(*member))?;
-                if !members.values().any(|m| m.voter) {
-                    return Err(ChangeRejected::LastVoter(*member));
-                }
                 removed = Some((*member, gone.name));
             }
+            Change::Demote { member } => {
+                let configured = members.get_mut(member).ok_or(ChangeRejected::UnknownMember(*member))?;
+                if !configured.voter {
+                    return Err(ChangeRejected::AlreadyLearner(*member));
+                }
+                configured.voter = false;
+            }
+        }
+        if !members.values().any(|m| m.voter) {
+            return Err(ChangeRejected::LastVoter(entry.change.member()));
         }
         let effective_from = slot.plus(self.alpha);
         inject!(GovernsEarly, effective_from = effective_from.previous());

@@ -31,6 +31,7 @@ impl Change {
     pub fn level(&self) -> u32 {
         match self {
             Change::AddLearner { .. } | Change::Promote { .. } | Change::Remove { .. } => BASE_LEVEL,
+            Change::Demote { .. } => Settings::DEMOTE_VOTER_LEVEL,
         }
     }
 }

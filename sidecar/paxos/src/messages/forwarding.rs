@@ -14,7 +14,7 @@ pub struct Forward {
     /// Number of the command among those that the sender forwarded under this ballot, from 1 and without a gap.
     /// With it the leader takes a command only once, even if it is sent again after a broken connection.
     pub sequence: u64,
-    /// The encoded [`synod_log::value::Command`].
+    /// The encoded [`synod_log::value::Command`]; empty if the command was cancelled, and only its sequence number remains.
     pub command: Bytes,
 }
 

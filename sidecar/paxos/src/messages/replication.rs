@@ -124,6 +124,8 @@ pub struct HeartbeatReply {
     pub is_window_full: bool,
     /// Whether the sender recently gave up leadership because of its disk or its links.
     pub gave_up_leadership: bool,
+    /// Whether the sender's stop is announced, so that it would not take over.
+    pub is_stopping: bool,
 }
 
 /// The chain at one of the slots at which members compare their chains.

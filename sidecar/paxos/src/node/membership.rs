@@ -218,8 +218,18 @@ impl Node {
         self.shared.output(Output::AdminReply { request, outcome: Err(Rejection::Unreadable) });
     }
 
+    /// Whether a configuration governs the next slot. The leader also waits until the voter that it made a learner is no
+    /// longer needed, as it does before a removed member retires. That learner may then stop permanently.
+    pub(crate) fn is_in_force(&self, configuration: &Configuration) -> bool {
+        let awaits_release = self.is_leading()
+            && self.shared.state().configurations().is_demotion(configuration)
+            && !self.can_retire(configuration);
+        inject!(DemotedVoterReleasedEarly, awaits_release = false);
+        self.shared.chosen_through.next() >= configuration.effective_from && !awaits_release
+    }
+
     fn changed_outcome(&self, configuration: Configuration) -> AdminOutcome {
-        let in_force = self.shared.chosen_through.next() >= configuration.effective_from;
+        let in_force = self.is_in_force(&configuration);
         let retired = configuration.removed.is_some() && self.can_retire(&configuration);
         AdminOutcome::Changed { configuration, in_force, retired }
     }
@@ -260,7 +270,7 @@ impl Node {
         self.shared.output(Output::AdminReply { request: pending.request, outcome: Err(rejection) });
     }
 
-    /// Whether the member that `configuration` removed may retire. Every slot in which it voted must be
+    /// Whether the member that `configuration` removed or demoted may retire. Every slot in which it voted must be
     /// chosen, and a quorum of a configuration in force without it must durably have that prefix and know it
     /// to be chosen. A later configuration also counts, since the members of the first one without it may be
     /// gone by then. A quorum of the newest one must have the history files.
@@ -376,7 +386,7 @@ impl Node {
         requester: Option<TransferRequest>,
     ) {
         let target = match to {
-            Some(named) => self.can_take_over(named).then_some(named),
+            Some(named) => (self.can_take_over(named) && !self.is_stopping(named)).then_some(named),
             None => self.best_successor(|_| true),
         };
         let Some(to) = target else {
@@ -394,14 +404,31 @@ impl Node {
         self.membership.begin_transfer(&self.shared, now, ballot, to);
     }
 
+    fn is_stopping(&self, member: MemberId) -> bool {
+        inject!(StoppingSuccessorChosen, return false);
+        self.peer_progress(member).is_some_and(|peer| peer.is_stopping)
+    }
+
+    /// Chooses another successor if the chosen one turns out to be stopping, as when two pods of a node are evicted together.
+    /// It would not campaign, and nothing is proposed until the transfer times out.
+    fn replace_stopping_successor(&mut self, now: Instant) {
+        let Some(&Transfer { ballot, to, .. }) = self.membership.leader_transfer.as_ref() else { return };
+        if self.is_stopping(to)
+            && self.is_transferring()
+            && let Some(other) = self.best_successor(|voter| !self.is_stopping(voter))
+        {
+            self.membership.begin_transfer(&self.shared, now, ballot, other);
+        }
+    }
+
     fn can_take_over(&self, member: MemberId) -> bool {
         // A member whose removal is pending would have to transfer the leadership again.
         let mut configurations = self.shared.state().configurations().from(self.shared.chosen_through.next());
         member != self.shared.me && configurations.all(|configuration| configuration.is_voter(member))
     }
 
-    /// Of the connected voters that `is_eligible` selects, one that keeps up, if possible with space on its disk and
-    /// without having given up leadership, and then the one that knows the most.
+    /// Of the connected voters that `is_eligible` selects, one that keeps up and does not stop, if possible with space on its
+    /// disk and without having given up leadership, and then the one that knows the most.
     pub(crate) fn best_successor(&self, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let proposer = self.proposer.as_ref()?;
         let voters = self.shared.state().configurations().latest().voters();
@@ -412,9 +439,10 @@ impl Node {
             let has_space = !self.shared.space.full_peers.contains(voter);
             match proposer.progress.get(voter) {
                 Some(peer) => {
-                    (peer.caught_up, has_space, !peer.gave_up_leadership, Some(peer.chosen_through))
+                    let is_fit = (!self.is_stopping(*voter), peer.caught_up);
+                    (is_fit, has_space, !peer.gave_up_leadership, Some(peer.chosen_through))
                 }
-                None => (false, has_space, false, None),
+                None => ((true, false), has_space, false, None),
             }
         })
     }
@@ -430,6 +458,7 @@ impl Node {
 
     /// Asks the target to take over, once everything proposed is chosen and the target knows it.
     pub(crate) fn drive_leader_transfer(&mut self, now: Instant) {
+        self.replace_stopping_successor(now);
         let chosen_through = self.shared.chosen_through;
         let (Some(transfer), Some(proposer)) = (&mut self.membership.leader_transfer, &self.proposer) else {
             return;

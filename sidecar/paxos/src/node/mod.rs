@@ -168,8 +168,7 @@ impl Node {
         }
     }
 
-    /// Sets the wall-clock time. Entries that this member appends as a leader get this time, or that of the
-    /// newest entry if it is later. Without it, entries have no time of their own.
+    /// Sets the wall-clock time. A leader derives the times of entries and timers from those of a majority of the voters.
     pub fn set_wall_clock(&mut self, wall: Time) {
         self.wall = wall;
     }

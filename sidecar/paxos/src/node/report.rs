@@ -43,6 +43,8 @@ impl Node {
             chain: system.map_or(0, |system| system.chain().head),
             caught_up_once: self.catch_up.has_ever_caught_up() || self.is_serving(),
             damaged: self.record_repair.slots().union(self.records.damaged_slots()).copied().collect(),
+            is_configuration_in_force: system
+                .is_some_and(|system| self.is_in_force(system.configurations().latest())),
             peers: self.peer_statuses(now),
             removed: self.removed_members(),
             waiting_appends: self.appends.len(),

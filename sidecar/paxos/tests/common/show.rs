@@ -127,6 +127,7 @@ fn value(bytes: &bytes::Bytes, under: Ballot) -> String {
             match entry.change {
                 Change::AddLearner { member, .. } => format!("version {version} add {}", member.0),
                 Change::Promote { member } => format!("version {version} promote {}", member.0),
+                Change::Demote { member } => format!("version {version} demote {}", member.0),
                 Change::Remove { member } => format!("version {version} remove {}", member.0),
             }
         }

@@ -229,8 +229,10 @@ fn a_rejected_read_is_retried_after_a_pause() {
     // Member 1 no longer leads, and member 2 has not noticed.
     inject(&mut lab, 3, 1, synod_paxos::messages::Nack { ballot: ballot(1, 1), promised: ballot(2, 3) });
     read(&mut lab, 2, 1);
+    let is_about_the_read = |incoming: &Incoming| !matches!(incoming.message, Message::PreVote(_));
     for _ in 0..2 {
-        assert_eq!((0..10).filter(|_| lab.deliver(|_| true)).count(), 2, "one request and its rejection");
+        let delivered = (0..10).filter(|_| lab.deliver(is_about_the_read)).count();
+        assert_eq!(delivered, 2, "one request and its rejection");
         lab.advance(STEP);
     }
 }

@@ -23,7 +23,7 @@ fn cancelled_forward_does_not_block_later_ones() {
         lab.member(2).outputs.iter().any(acknowledged),
         "the command after the lost one gets its response"
     );
-    assert_eq!(payload_texts(&mut lab, 1), ["lost", "behind"], "each once, in the order of the commands");
+    assert_eq!(payload_texts(&mut lab, 1), ["behind"], "the cancelled command is not sent again");
     let before = lab.count_messages(|_| true);
     lab.advance(Duration::from_millis(100));
     lab.advance(Duration::from_millis(400));

@@ -137,6 +137,28 @@ fn a_level_below_the_oldest_is_rejected() {
     assert!(Genesis::decode(genesis.encode()).is_err());
 }
 
+/// Sets the wall clocks of three members, and lets the leader hear of them.
+fn set_clocks(lab: &mut Lab, times: [u64; 3]) {
+    for (n, time) in (1..).zip(times) {
+        lab.member(n).node.set_wall_clock(Time(time));
+    }
+    lab.run_heartbeat_intervals(2);
+}
+
+#[test]
+fn one_wrong_clock_does_not_change_entry_times() {
+    const NOW: u64 = 1_800_000_000_000_000;
+    const HOURS: u64 = 8 * 3_600_000_000;
+    for clocks in [[NOW + HOURS, NOW, NOW], [NOW - HOURS, NOW, NOW], [NOW, NOW + HOURS, NOW]] {
+        let mut lab = Lab::with_leader(3);
+        set_clocks(&mut lab, clocks);
+        lab.input(1, append(1, None, "timed"));
+        lab.run_heartbeat_intervals(2);
+        let time = lab.member(3).node.system().unwrap().entry_time();
+        assert!((NOW..NOW + 1_000_000).contains(&time.0), "{clocks:?}: {time:?}");
+    }
+}
+
 /// Times of entries never decrease, even if a clock is set back or the next leader's clock is behind.
 #[test]
 fn entry_times_are_monotonic() {
@@ -146,7 +168,7 @@ fn entry_times_are_monotonic() {
         applied.map(|a| a.time.expect("the log has times").0).collect()
     };
     for (request, wall) in [(1, 5_000), (2, 4_000), (3, 6_000)] {
-        lab.member(1).node.set_wall_clock(Time(wall));
+        set_clocks(&mut lab, [wall; 3]);
         lab.input(1, append(request, None, "of the first"));
         lab.run_heartbeat_intervals(3);
     }
@@ -155,7 +177,7 @@ fn entry_times_are_monotonic() {
     lab.run_heartbeat_intervals(3);
     assert_eq!(lab.status(3).leader.map(|ballot| ballot.member), Some(m(2)));
     for (request, wall) in [(4, 10), (5, 7_000)] {
-        lab.member(2).node.set_wall_clock(Time(wall));
+        set_clocks(&mut lab, [wall; 3]);
         lab.input(2, append(request, None, "of the second"));
         lab.run_heartbeat_intervals(3);
     }

@@ -29,6 +29,7 @@ mod slow_links;
 mod small_items;
 mod snapshot_points;
 mod snapshots;
+mod successors;
 mod timing;
 mod undecided;
 mod unreadable;

@@ -503,6 +503,8 @@ pub enum Change {
     Promote,
     /// Remove a member.
     Remove,
+    /// Make a voter a learner.
+    Demote,
 }
 
 /// An event that concerns a member's volume.

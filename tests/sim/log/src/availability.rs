@@ -5,7 +5,7 @@
 //! election timeout adds a constant, because a failure must first be detected.
 
 use crate::action::{Action, Change, Command, Operation};
-use crate::director::environment::{Conditions, Environment};
+use crate::director::environment::{Conditions, Environment, GrayLink, MEGABYTE};
 use crate::director::{Event, FaultScheduler};
 use crate::random::nanos;
 use crate::violation::{Violation, violation};
@@ -32,11 +32,17 @@ const CATCH_UP: Bound =
     Bound { property: "a member catches up while appends continue", timeouts: 10, steps: 25 };
 const CHANGE: Bound =
     Bound { property: "membership changes under lasting conditions", timeouts: 10, steps: 25 };
+const RESEND: Bound =
+    Bound { property: "an abandoned append does not block later ones", timeouts: 4, steps: 10 };
+const STALE_CANDIDATE: Bound =
+    Bound { property: "a stale candidate pauses appends only for an election", timeouts: 2, steps: 12 };
 /// Within this time, leadership may move once more: away from a member that is slower than the others.
 const SETTLED: Bound = Bound { property: "leadership settles", timeouts: 30, steps: 10 };
 
 /// How long a follower is cut off before it has to catch up.
 const CUT: Duration = Duration::from_secs(8);
+/// The same for a successor. Its backlog must take much longer than an election.
+const LONG_CUT: Duration = Duration::from_secs(30);
 /// A member that catches up must gain on the appends by at least one part in this many of its link.
 const CATCH_UP_SHARE: u32 = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -52,13 +58,24 @@ pub(crate) fn check(director: &mut FaultScheduler, conditions: Conditions) -> Re
     run.begin()?;
     run.append_somewhere(FIRST_APPEND)?;
     run.use_every_member()?;
+    run.abandon_large_appends()?;
     run.cut_off_follower()?;
+    run.cut_off_successor()?;
     run.restart_leader()?;
     run.use_every_member()?;
     run.replace_voter()?;
     run.append_somewhere(FIRST_APPEND)?;
     run.keep_leader()
 }
+
+/// A request with which progress is checked.
+#[derive(Clone, Copy)]
+enum Probe {
+    Read,
+    Append { entries: usize },
+}
+
+const ONE_ENTRY: Probe = Probe::Append { entries: 1 };
 
 struct Run<'a> {
     director: &'a mut FaultScheduler,
@@ -74,7 +91,8 @@ impl Run<'_> {
         let follower = self.director.random.pick(&followers).copied().unwrap_or(leader);
         let conditions = self.conditions;
         self.director.note(leader, || format!("{conditions:?} begin; the follower is {follower:?}"));
-        self.director.environment = Some(Environment::new(conditions, leader, follower));
+        self.director.environment =
+            Some(Environment::new(conditions, leader, follower, self.director.swarm.padding));
         Ok(())
     }
 
@@ -150,19 +168,15 @@ impl Run<'_> {
     fn try_request(
         &mut self,
         at: MemberId,
-        is_read: bool,
+        probe: Probe,
         is_over: impl Fn(&Self) -> bool,
     ) -> Result<bool, Violation> {
         let (client, request) = (self.director.probe_client(), self.director.new_request());
-        let operation = match is_read {
-            true => Operation::Read,
-            false => Operation::Append {
-                number: request.0,
-                entries: 1,
-                expected: None,
-                identity: None,
-                events: None,
-            },
+        let operation = match probe {
+            Probe::Read => Operation::Read,
+            Probe::Append { entries } => {
+                Operation::Append { number: request.0, entries, expected: None, identity: None, events: None }
+            }
         };
         let successes = self.director.world.clients[client].successes;
         self.director.record(|| Action::Call {
@@ -193,7 +207,7 @@ impl Run<'_> {
                 continue;
             };
             let is_over = |run: &Self| run.now() >= deadline || run.director.serving_leader() != Some(leader);
-            if self.try_request(leader, false, is_over)? {
+            if self.try_request(leader, ONE_ENTRY, is_over)? {
                 return Ok(());
             }
         }
@@ -204,13 +218,13 @@ impl Run<'_> {
     fn use_every_member(&mut self) -> Result<(), Violation> {
         for member in self.director.world.running() {
             self.wait_for_catch_up(member)?;
-            self.use_member(member, APPEND, false)?;
-            self.use_member(member, READ, true)?;
+            self.use_member(member, APPEND, ONE_ENTRY)?;
+            self.use_member(member, READ, Probe::Read)?;
         }
         Ok(())
     }
 
-    fn use_member(&mut self, at: MemberId, bound: Bound, is_read: bool) -> Result<(), Violation> {
+    fn use_member(&mut self, at: MemberId, bound: Bound, probe: Probe) -> Result<(), Violation> {
         loop {
             let (leader, leaderships) = (self.wait_for_leader()?, self.leaderships());
             if !self.is_intact(at, leader) {
@@ -218,7 +232,7 @@ impl Run<'_> {
             }
             let began = self.now();
             let deadline = began + self.duration(bound);
-            if self.try_request(at, is_read, |run| run.now() >= deadline)? {
+            if self.try_request(at, probe, |run| run.now() >= deadline)? {
                 return Ok(());
             }
             // Only a change of the leader excuses a failure. `keep_leader` limits their number.
@@ -270,16 +284,73 @@ impl Run<'_> {
                 // Beside a gray link, the others might be no majority that can exchange every message.
                 continue;
             }
-            let others = self.director.world.running().into_iter().filter(|other| *other != member);
-            let links = Vec::from_iter(others.flat_map(|other| [(member, other), (other, member)]));
-            for &(at, peer) in &links {
-                self.director.network.cut((at, peer));
-                self.director
-                    .schedule(self.director.swarm.timeout, Event::Connection { at, peer, is_up: false });
-            }
+            let links = self.cut_off(member);
             self.director.run_for(CUT)?;
             self.director.heal_links(&links);
             self.wait_for_catch_up(member)?;
+        }
+        Ok(())
+    }
+
+    /// Cuts all links of a member, and returns them.
+    fn cut_off(&mut self, member: MemberId) -> Vec<(MemberId, MemberId)> {
+        let others = self.director.world.running().into_iter().filter(|other| *other != member);
+        let links = Vec::from_iter(others.flat_map(|other| [(member, other), (other, member)]));
+        for &(at, peer) in &links {
+            self.director.network.cut((at, peer));
+            self.director.schedule(self.director.swarm.timeout, Event::Connection { at, peer, is_up: false });
+        }
+        links
+    }
+
+    /// Hands over to a follower, and cuts it off as soon as it campaigns. It returns far behind, with the highest ballot.
+    fn cut_off_successor(&mut self) -> Result<(), Violation> {
+        let leader = self.wait_for_leader()?;
+        let follower = self.director.environment.as_ref().map(Environment::follower);
+        let Some(successor) = follower.filter(|member| *member != leader && self.conditions.gray.is_none())
+        else {
+            return Ok(());
+        };
+        let deadline = self.now() + self.duration(APPEND);
+        self.director.admin(leader, Command::Transfer { to: Some(successor.0) })?;
+        while self.director.world.node(successor).is_some_and(|node| node.promised().member != successor) {
+            if self.now() > deadline {
+                return Ok(());
+            }
+            self.director.step()?;
+        }
+        let links = self.cut_off(successor);
+        self.append_somewhere(FIRST_APPEND)?;
+        self.director.run_for(LONG_CUT)?;
+        self.director.heal_links(&links);
+        let until = self.now() + self.duration(STALE_CANDIDATE);
+        while self.now() < until {
+            self.append_somewhere(STALE_CANDIDATE)?;
+            self.director.run_for(self.director.swarm.timeout / 2)?;
+        }
+        self.wait_for_catch_up(successor)
+    }
+
+    /// At each follower whose large messages do not reach the leader, a client gives up a large append and sends a small one.
+    fn abandon_large_appends(&mut self) -> Result<(), Violation> {
+        const LARGE: usize = 2;
+        let (leader, leaderships) = (self.wait_for_leader()?, self.leaderships());
+        if self.conditions.gray != Some(GrayLink::DropsLargeToLeader) {
+            return Ok(());
+        }
+        // A member resends only after the time that its commands would take on the slowest link, of half a megabyte a second.
+        let bytes = ((LARGE + 1) * self.director.swarm.padding) as u64;
+        let timeout = self.duration(RESEND) + Duration::from_millis(bytes * 2_000 / MEGABYTE);
+        for member in self.director.world.running().into_iter().filter(|member| *member != leader) {
+            self.try_request(member, Probe::Append { entries: LARGE }, |_| true)?;
+            let began = self.now();
+            let has_appended = self.try_request(member, ONE_ENTRY, |run| run.now() >= began + timeout)?;
+            if !has_appended
+                && self.leaderships() == leaderships
+                && self.director.serving_leader() == Some(leader)
+            {
+                return self.missed(RESEND, began, &format!("no success at {member:?}"));
+            }
         }
         Ok(())
     }
@@ -353,6 +424,7 @@ impl Run<'_> {
     }
 }
 
-/// The most leaderships of a run. The first one ends for a reason five times: when the conditions begin, at the restart,
-/// at the removal, and at two changes in which members are fastest. Each time, a slow member may lead in between.
-const MAX_LEADERSHIPS: usize = 11;
+/// The most leaderships of a run. The first one ends for a reason seven times: when the conditions begin, at the hand-over, when
+/// that successor returns, at the restart, at the removal, and at two changes in which members are fastest. Each time, a slow
+/// member may lead in between.
+const MAX_LEADERSHIPS: usize = 15;

@@ -77,6 +77,8 @@ kinds! {
         Promote = "promote",
         /// 31, 46: a member was removed, possibly the leader.
         Remove = "remove",
+        /// 31: a voter became a learner, possibly the leader.
+        Demote = "demote",
         /// 29: a change was requested while another was pending, or with an outdated base.
         CompetingChange = "competing_change",
         /// 50: an operator repeated an earlier change.

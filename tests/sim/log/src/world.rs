@@ -450,6 +450,7 @@ impl World {
                         Change::AddLearner { member, name }
                     }
                     action::Change::Promote => Change::Promote { member },
+                    action::Change::Demote => Change::Demote { member },
                     action::Change::Remove => Change::Remove { member },
                 };
                 AdminCommand::Change { cluster, expected_version: *version, operation: name, change }

@@ -181,7 +181,6 @@ pub struct Driver {
     healing: u32,
     /// The threads that use the disk.
     threads: Vec<JoinHandle<()>>,
-    entry_clock: clock::EntryClock,
     /// Whether the newest entry's time was ahead of this member's clock at the last check.
     time_is_ahead: bool,
     space: space::SpaceEstimate,
@@ -268,7 +267,6 @@ impl Driver {
             healed,
             healing: 0,
             threads: vec![writer_thread, view_thread],
-            entry_clock: clock::EntryClock::new(clock::system_time(), clock::now()),
             time_is_ahead: false,
             space: space::SpaceEstimate::default(),
             stopping: false,
@@ -354,9 +352,8 @@ impl Driver {
 
     /// Gives the core the wall clock's time, and returns that of the monotonic clock.
     fn read_clocks(&mut self) -> Instant {
-        let now = clock::now();
-        self.node.set_wall_clock(clock::with_dev_offset(self.entry_clock.read(clock::system_time(), now)));
-        now
+        self.node.set_wall_clock(clock::wall_time());
+        clock::now()
     }
 
     fn handle(&mut self, input: Input) {
@@ -433,7 +430,7 @@ impl Driver {
             tracing::warn!(
                 seconds = ahead.as_secs(),
                 "the newest entry's time is ahead of this clock: check the clocks of all members. Entry times never \
-                 decrease, so they stand still until the leader's clock has reached it"
+                 decrease, so they stand still until a majority of the clocks has reached it"
             );
         }
         self.time_is_ahead = !ahead.is_zero();

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 pub struct StatusReport {
     /// The status as the core reports it.
     pub status: Status,
-    /// The newest configuration, and whether it governs the next slot.
+    /// The newest configuration, and whether it is in force.
     pub configuration: Option<(Configuration, bool)>,
     /// How far the newest entry's time is ahead of this member's clock; zero up to a minute.
     pub entry_time_ahead: Duration,

@@ -61,11 +61,10 @@ impl Driver {
 
     pub(super) fn report(&self) -> StatusReport {
         let status = self.node.status(clock::now());
-        let configuration = self.node.system().map(|system| {
-            let latest = system.configurations().latest();
-            let governing = system.configurations().at(status.chosen_through.next());
-            (latest.clone(), governing.version == latest.version)
-        });
+        let configuration = self
+            .node
+            .system()
+            .map(|system| (system.configurations().latest().clone(), status.is_configuration_in_force));
         let system = self.node.system();
         let entry_time_ahead = system.map(|s| clock::ahead_of_wall_clock(s.entry_time())).unwrap_or_default();
         let last_tick =

@@ -149,6 +149,7 @@ impl OnWire for HeartbeatReply {
             write_pending_nanos: nanos(self.write_pending),
             window_full: self.is_window_full,
             gave_up_leadership: self.gave_up_leadership,
+            stopping: self.is_stopping,
         }
     }
 
@@ -168,6 +169,7 @@ impl OnWire for HeartbeatReply {
             write_pending: Duration::from_nanos(m.write_pending_nanos),
             is_window_full: m.window_full,
             gave_up_leadership: m.gave_up_leadership,
+            is_stopping: m.stopping,
         })
     }
 }

@@ -34,6 +34,15 @@ impl Node {
             // A damaged or missing record must not be read as empty: do not promise until it is healed.
             return;
         }
+        // A pre-vote may be long past. A candidate that is behind would have to receive its whole backlog in the promise, and
+        // nobody could lead meanwhile. So it must learn first. It is told how far, since it may be the only one that can
+        // campaign. A ballot that this member has promised or follows needs the promise, however far the log has gone since.
+        let is_new_ballot = ballot > self.promised && self.election.leader != Some(ballot);
+        let is_behind = slot <= self.shared.chosen_through;
+        inject!(StaleCandidatePromised, is_behind = false);
+        if is_new_ballot && is_behind {
+            return self.send_chosen_position(from);
+        }
         if let Some(wait) = self.remaining_lease_wait(now, from, leader_transfer) {
             return self.shared.send(from, Busy { ballot, wait });
         }

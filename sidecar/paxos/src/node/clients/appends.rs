@@ -11,7 +11,7 @@
 //! A call is passed to one leadership at a time, and the leader takes each forwarded call of a peer once. So after a
 //! LeaderStart of a higher ballot, a call that is not applied certainly never will be, and is retried (docs:
 //! design/consensus.md, "Settling earlier requests"). The leader takes the calls in order. If a client cancels a
-//! forwarded call, it is still resent until the leader takes it, since the calls after it would wait forever otherwise.
+//! forwarded call, an empty one is resent in its place, since the calls after it would wait forever otherwise.
 //!
 //! A call is a [`Group`] of commands, and is known by the request id of the first.
 
@@ -32,10 +32,6 @@ use crate::types::{Ballot, Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;
 use alloc::vec::Vec;
-use bytes::Bytes;
-
-/// Maximum size of the forwarded commands that their clients cancelled and that are still resent, in bytes.
-const MAX_ABANDONED_BYTES: usize = 64 << 20;
 
 /// Progress of a command that this member took from a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +71,7 @@ impl OwnGroup {
 /// A forwarded command that may still be in transit.
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
+    request: RequestId,
     sequence: u64,
     bytes: usize,
     commands: usize,
@@ -95,12 +92,6 @@ pub(crate) struct Appends {
     queued: VecDeque<RequestId>,
     /// The ballot under which commands are forwarded, and how many were.
     forwarded: Option<(Ballot, u64)>,
-    /// Commands forwarded under that ballot that their clients cancelled, by sequence number. They are resent until the
-    /// leader is known to have taken them, since it takes none after a gap.
-    abandoned: BTreeMap<u64, (RequestId, Bytes)>,
-    /// Their sequence numbers.
-    abandoned_sequences: BTreeMap<RequestId, u64>,
-    abandoned_bytes: usize,
     /// Commands forwarded under that ballot that the leader is not known to have taken, oldest first.
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
@@ -151,17 +142,6 @@ impl Appends {
         }
     }
 
-    /// Records that a client cancelled a forwarded command, which is still resent if later commands may depend on
-    /// it.
-    fn abandon(&mut self, request: RequestId, own: &OwnGroup) {
-        inject!(CancelledForwardBlocks, return);
-        let Some(sequence) = self.sequence_of(own) else { return };
-        let command = own.group.encode();
-        self.abandoned_bytes += command.len();
-        self.abandoned.insert(sequence, (request, command));
-        self.abandoned_sequences.insert(request, sequence);
-    }
-
     /// Records that the leader has taken the command with this sequence number, and so all earlier ones.
     fn note_accepted_through(&mut self, sequence: u64) {
         while let Some(taken) = self.in_flight.pop_front_if(|command| command.sequence <= sequence) {
@@ -169,20 +149,12 @@ impl Appends {
             self.in_flight_commands -= taken.commands;
         }
         debug_assert!(!self.in_flight.is_empty() || self.in_flight_bytes == 0, "bytes without a command");
-        while let Some(first) = self.abandoned.first_entry().filter(|first| *first.key() <= sequence) {
-            let (request, command) = first.remove();
-            self.abandoned_sequences.remove(&request);
-            self.abandoned_bytes -= command.len();
-        }
     }
 
     /// Records that the leader has taken the call `request` of this member.
     fn note_request_accepted(&mut self, request: RequestId) {
-        if self.in_flight.is_empty() && self.abandoned.is_empty() {
+        if self.in_flight.is_empty() {
             return;
-        }
-        if let Some(&sequence) = self.abandoned_sequences.get(&request) {
-            return self.note_accepted_through(sequence);
         }
         if let Some(own) = self.groups.get(&request)
             && let Some(sequence) = self.sequence_of(own)
@@ -464,10 +436,7 @@ impl Node {
                 Rejection::NoLeader
             }
             Stage::Returned(_) => Rejection::NoLeader,
-            Stage::Forwarded { .. } | Stage::Proposed(_) => {
-                self.appends.abandon(request, &own);
-                Rejection::OutcomeUnknown
-            }
+            Stage::Forwarded { .. } | Stage::Proposed(_) => Rejection::OutcomeUnknown,
         };
         own.reject(&mut self.shared, &outcome);
     }

@@ -128,7 +128,7 @@ impl Node {
         let lease = self.remaining_lease_wait(now, self.shared.me, None);
         self.election.evidence.schedule_retry(&mut self.shared, now, lease);
         if self.proposer.is_none() && self.may_campaign(now, None) {
-            self.start_pre_vote(now);
+            self.start_pre_vote(now, None);
         }
     }
 }

@@ -76,6 +76,8 @@ struct PreVoteTally {
     id: u64,
     sent: Instant,
     willing: BTreeSet<MemberId>,
+    /// The ballot whose followers may agree although they still hear its leader.
+    leader_transfer: Option<Ballot>,
 }
 
 impl Election {
@@ -222,7 +224,7 @@ impl Node {
     /// Whether an announced stop prevents a campaign. This expires, since the stop may have been cancelled.
     /// It also ends after several election timeouts without a leader, when no other member seems able to
     /// lead.
-    fn is_campaign_banned(&self, now: Instant) -> bool {
+    pub(crate) fn is_campaign_banned(&self, now: Instant) -> bool {
         let Some(CampaignBan { since, until }) = self.election.campaign_ban else { return false };
         inject!(StopBlocksForever, return true);
         let leaderless_for = now.since(self.election.heard.max(since));
@@ -283,22 +285,27 @@ impl Node {
             return;
         }
         self.forget_leader();
-        self.start_pre_vote(now);
+        self.start_pre_vote(now, None);
     }
 
     /// Asks whether the quorums that phase 1 needs would promise.
-    pub(crate) fn start_pre_vote(&mut self, now: Instant) {
+    pub(crate) fn start_pre_vote(&mut self, now: Instant, leader_transfer: Option<Ballot>) {
         self.election.last_pre_vote += 1;
         let id = self.election.last_pre_vote;
         // On a distant link, the responses to one pre-vote arrive after the next has begun. They still count.
         let max_age = self.shared.settings().heartbeat + 2 * self.shared.latency.longest_round_trip();
         let pre_votes = &mut self.election.pre_votes;
         while pre_votes.pop_front_if(|pre_vote| now.since(pre_vote.sent) > max_age).is_some() {}
-        pre_votes.push_back(PreVoteTally { id, sent: now, willing: BTreeSet::from([self.shared.me]) });
+        pre_votes.push_back(PreVoteTally {
+            id,
+            sent: now,
+            willing: BTreeSet::from([self.shared.me]),
+            leader_transfer,
+        });
         let ballot = self.next_ballot();
         let from = self.shared.chosen_through.next();
         for voter in self.phase_one_voters() {
-            self.shared.send(voter, PreVote { id, ballot, from, leader_transfer: None });
+            self.shared.send(voter, PreVote { id, ballot, from, leader_transfer });
         }
         self.count_pre_vote(now, id);
     }
@@ -384,7 +391,7 @@ impl Node {
             return;
         };
         if self.shared.has_all_quorums(&pre_vote.willing) {
-            self.campaign(now, None);
+            self.campaign(now, pre_vote.leader_transfer);
         }
     }
 
@@ -415,9 +422,17 @@ impl Node {
     /// Handles a rejection: a peer has promised a higher ballot than this member's.
     pub(crate) fn handle_nack(&mut self, now: Instant, Nack { promised, .. }: Nack) {
         self.election.note_round(promised.round);
-        if self.proposer.as_ref().is_some_and(|proposer| promised > proposer.ballot) {
-            self.step_down("a peer has promised a higher ballot");
-            self.reset_election_timer(now);
+        let Some(ballot) = self.proposer.as_ref().map(|proposer| proposer.ballot) else { return };
+        if promised <= ballot {
+            return;
+        }
+        let is_wanted = self.is_serving() && self.has_responsive_quorum(now) && !self.is_transferring();
+        self.step_down("a peer has promised a higher ballot");
+        self.reset_election_timer(now);
+        // The peer may be a candidate of long ago that has returned, and whom nobody else has promised. The followers need
+        // not wait for a timeout then: this member hands over to itself. Its pre-vote fails if they follow another by now.
+        if is_wanted && self.may_campaign(now, Some(ballot)) {
+            self.start_pre_vote(now, Some(ballot));
         }
     }
 

@@ -566,7 +566,7 @@ impl Node {
         is_removed && !self.shared.is_current_or_future_voter(from)
     }
 
-    /// Tells a lagging member how far the log goes, so that it asks for the entry that removed it.
+    /// Tells a lagging member how far the log goes, so that it asks for what it lacks, such as the entry that removed it.
     pub(crate) fn send_chosen_position(&mut self, to: MemberId) {
         let (trim_through, chosen_through) = (self.shared.trim_through, self.shared.chosen_through);
         self.shared.send(

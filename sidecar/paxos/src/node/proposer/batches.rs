@@ -135,10 +135,11 @@ impl Node {
     /// Forms a batch of waiting commands, within the bounds of a slot. Returns `None` if none of them may be
     /// proposed.
     pub(crate) fn build_batch(&mut self, now: Instant, slot: Slot) -> Option<Bytes> {
+        let wall = self.agreed_time(now)?;
         let (mut commands, terms) = self.take_commands(slot)?;
         let proposer = self.proposer.as_ref()?;
         let (ballot, advance) = (proposer.ballot, proposer.log_time_advance(now, self.shared.state()));
-        let time = self.next_entry_time().and_then(Time::for_entry);
+        let time = self.next_entry_time(wall).and_then(Time::for_entry);
         // Commands may have waited since they were checked: a member may have been added, the level may have
         // changed, or disks may have filled.
         for (origin, rejection) in self.remove_rejected(now, &mut commands) {
@@ -194,12 +195,12 @@ impl Node {
         })
     }
 
-    /// The time for the next entries: that of the wall clock, but not before the newest entry's, since a
+    /// The time for the next entries: `wall`, but not before the newest entry's, since a
     /// clock may be behind another or be set back.
-    fn next_entry_time(&mut self) -> Option<Time> {
+    fn next_entry_time(&mut self, wall: Time) -> Option<Time> {
         let system = self.shared.system.as_ref()?;
         let proposer = self.proposer.as_mut()?;
-        let wall = self.wall.min(Time::LATEST);
+        let wall = wall.min(Time::LATEST);
         // The newest entry is either applied, or in a batch of this leader that is still in flight.
         let newest_entry = system.entry_time().max(proposer.entry_time);
         let time = wall.max(newest_entry);

@@ -1,4 +1,5 @@
-//! The leader derives the due clock from the voters' clocks (docs: design/protocol.md, "Delayed jobs").
+//! The leader derives the due clock and the times of entries from the voters' clocks (docs: design/protocol.md, "Delayed
+//! jobs"; design/time.md, "Entry times").
 
 use crate::log::due::ClockReading;
 use crate::log::{ClockOperation, Command, Operation, Value, due};
@@ -9,26 +10,58 @@ use alloc::vec::Vec;
 /// The least step of the due clock while the disks are full, in microseconds. Each takes a slot of the reserve.
 const FULL_DISK_STEP: u64 = 5_000_000;
 
+/// What the leader knows of the wall clocks of the voters that have reported, itself included.
+#[derive(Default)]
+struct VoterClocks {
+    /// The number of all voters.
+    voters: usize,
+    /// The last reported times. No clock shows less now, unless it was set back.
+    reported: Vec<Time>,
+    /// Those of the reported times that are recent.
+    recent: Vec<Time>,
+    /// The most that each clock can show now.
+    estimates: Vec<Time>,
+}
+
 impl Node {
-    /// Reads the clocks of the voters; `None` until a majority has answered a heartbeat.
-    fn read_clocks(&mut self, now: Instant) -> Option<ClockReading> {
-        let (system, proposer) = (self.shared.system.as_ref()?, self.proposer.as_mut()?);
-        let configuration = system.configurations().at(self.shared.chosen_through.next());
-        let (voters, mut recent, mut estimates) = (configuration.voters().count(), Vec::new(), Vec::new());
-        for voter in configuration.voters() {
+    fn voter_clocks(&self, now: Instant) -> Option<VoterClocks> {
+        let (system, proposer) = (self.shared.system.as_ref()?, self.proposer.as_ref()?);
+        let mut clocks = VoterClocks::default();
+        for voter in system.configurations().at(self.shared.chosen_through.next()).voters() {
+            clocks.voters += 1;
             let reading = if voter == self.shared.me {
                 Some((self.wall, now))
             } else {
                 proposer.progress.get(&voter).and_then(|peer| peer.wall)
             };
             let Some((time, requested)) = reading else { continue };
+            clocks.reported.push(time);
             // The voter read its clock after the request, so that now shows no more than the sum.
             let age = now.since(requested);
-            estimates.push(Time(time.0.saturating_add(due::micros(age))));
+            clocks.estimates.push(Time(time.0.saturating_add(due::micros(age))));
             if age <= self.shared.settings().timeout + self.shared.latency.round_trip(voter) {
-                recent.push(time);
+                clocks.recent.push(time);
             }
         }
+        Some(clocks)
+    }
+
+    /// The time by a majority of the voters' clocks; `None` while too few have reported. The leader's own clock is the most
+    /// precise, so it is used as long as the reports agree with it.
+    pub(super) fn agreed_time(&self, now: Instant) -> Option<Time> {
+        inject!(EntryTimeByLeadersClock, return Some(self.wall));
+        let VoterClocks { voters, reported, estimates, .. } = self.voter_clocks(now)?;
+        match (due::majority_time(reported, voters), due::majority_time(estimates, voters)) {
+            (Some(earliest), Some(latest)) => Some(self.wall.min(latest).max(earliest)),
+            // A new leader need not wait for the reports if its clock hardly differs from the newest entry's time.
+            _ => (!due::is_ahead(self.wall, self.shared.state().entry_time())).then_some(self.wall),
+        }
+    }
+
+    /// Reads the clocks of the voters; `None` until a majority has answered a heartbeat.
+    fn read_clocks(&mut self, now: Instant) -> Option<ClockReading> {
+        let VoterClocks { voters, recent, estimates, .. } = self.voter_clocks(now)?;
+        let (system, proposer) = (self.shared.system.as_ref()?, self.proposer.as_mut()?);
         let mut reached = due::majority_time(recent, voters).unwrap_or_default();
         let delay_start = due::delay_start(estimates, voters)?;
         // A time that wrong clocks have left behind must not make new timers due. Until the rewind, apply rejects them.

@@ -47,6 +47,7 @@ pub(crate) struct PeerProgress {
     pub(crate) write_pending: Duration,
     pub(crate) is_window_full: bool,
     pub(crate) gave_up_leadership: bool,
+    pub(crate) is_stopping: bool,
 }
 
 /// A peer's attempt to store the prefix that was chosen at one moment.
@@ -247,6 +248,7 @@ impl Node {
             write_pending: self.shared.disk.write_pending(now),
             is_window_full: self.is_window_full(beat.chosen_through),
             gave_up_leadership: self.election.abdication.is_recent(now),
+            is_stopping: self.is_campaign_banned(now),
         };
         self.shared.send(from, reply);
     }
@@ -298,6 +300,7 @@ impl Node {
         (progress.write_time, progress.write_pending) = (reply.write_time, reply.write_pending);
         progress.is_window_full = reply.is_window_full;
         progress.gave_up_leadership = reply.gave_up_leadership;
+        progress.is_stopping = reply.is_stopping;
         progress.note_durable(now, reply.durable_through, chosen, limit);
         self.note_replicated_through(now, from, reply.chosen_through);
         self.catch_up.note_chosen(from, reply.chosen_through);

@@ -60,7 +60,6 @@ pub(crate) struct InFlight {
 #[derive(Debug)]
 pub(crate) struct Proposer {
     pub(crate) ballot: Ballot,
-    pub(crate) from: Slot,
     /// The ballot of the leader that transferred leadership to this member, if one did.
     pub(crate) leader_transfer: Option<Ballot>,
     pub(crate) since: Instant,
@@ -117,7 +116,6 @@ impl Proposer {
     pub(crate) fn new(ballot: Ballot, from: Slot, leader_transfer: Option<Ballot>, now: Instant) -> Proposer {
         Proposer {
             ballot,
-            from,
             leader_transfer,
             since: now,
             phase: Phase::Preparing,

@@ -166,7 +166,8 @@ impl Node {
         if !proposer.has_promise_of(self.shared.me) {
             return;
         }
-        let from = if proposer.is_leading() { self.shared.chosen_through.next() } else { proposer.from };
+        // An acceptor refuses a candidate that is behind, so the Prepare shows what this member has learnt since.
+        let from = self.shared.chosen_through.next();
         // The Prepare waits for no further write. If it did, the repeated ones to a voter that never promises would keep a slow
         // disk busy, and no batch would be formed.
         self.shared.emit(

@@ -16,7 +16,7 @@ const REMAINDER: u64 = 11;
 /// Divisor of the members' byte limits, of entries and of the rates of links.
 pub const SCALE: usize = 64;
 /// A megabyte at that scale.
-pub(super) const MEGABYTE: u64 = 1_000_000 / SCALE as u64;
+pub(crate) const MEGABYTE: u64 = 1_000_000 / SCALE as u64;
 /// A link that drops large messages passes those with at most this many bytes of values.
 const LARGEST_SMALL_MESSAGE: usize = 300;
 /// The transport drops a message if this many bytes wait on its link.
@@ -51,6 +51,8 @@ pub enum GrayLink {
     StalledToLeader(Lane),
     /// Large messages vanish on all links of one member.
     DropsLarge(Scope),
+    /// Messages with several entries vanish on their way to the first leader, as when its interface has a smaller MTU.
+    DropsLargeToLeader,
 }
 
 /// The lasting conditions of a run.
@@ -90,6 +92,7 @@ impl Conditions {
             GrayLink::DropsLarge(Scope::Leader),
             GrayLink::DropsLarge(Scope::Leader),
             GrayLink::DropsLarge(Scope::Follower),
+            GrayLink::DropsLargeToLeader,
         ]);
         Conditions {
             sync: random.chance(400).then_some(sync),
@@ -123,6 +126,8 @@ pub(crate) struct Environment {
     conditions: Conditions,
     leader: MemberId,
     follower: MemberId,
+    /// The size of the clients' entries.
+    entry_bytes: usize,
     /// Until when each link is busy with values, in simulated nanoseconds. Its connections share it.
     busy_until: BTreeMap<Link, u64>,
     /// When the last message on each connection arrives.
@@ -130,14 +135,25 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
-    pub(crate) fn new(conditions: Conditions, leader: MemberId, follower: MemberId) -> Environment {
+    pub(crate) fn new(
+        conditions: Conditions,
+        leader: MemberId,
+        follower: MemberId,
+        entry_bytes: usize,
+    ) -> Environment {
         Environment {
             conditions,
             leader,
             follower,
+            entry_bytes,
             busy_until: BTreeMap::new(),
             last_arrival: BTreeMap::new(),
         }
+    }
+
+    /// The follower that conditions single out.
+    pub(crate) fn follower(&self) -> MemberId {
+        self.follower
     }
 
     fn affects(&self, scope: Scope, member: MemberId) -> bool {
@@ -163,6 +179,7 @@ impl Environment {
             _ if a == b => true,
             None => true,
             Some(GrayLink::DropsLarge(scope)) => !self.affects(scope, a) && !self.affects(scope, b),
+            Some(GrayLink::DropsLargeToLeader) => a != self.leader && b != self.leader,
             Some(GrayLink::StalledToFollower(_) | GrayLink::StalledToLeader(_)) => {
                 (a, b) != (self.leader, self.follower) && (b, a) != (self.leader, self.follower)
             }
@@ -178,6 +195,10 @@ impl Environment {
             }
             Some(GrayLink::StalledToLeader(stalled)) => {
                 link == (self.follower, self.leader) && lane == stalled
+            }
+            Some(GrayLink::DropsLargeToLeader) => {
+                link.1 == self.leader
+                    && incoming.message.value_bytes() > self.entry_bytes + LARGEST_SMALL_MESSAGE
             }
             Some(GrayLink::DropsLarge(_)) => {
                 !self.is_intact(link.0, link.1) && incoming.message.value_bytes() > LARGEST_SMALL_MESSAGE

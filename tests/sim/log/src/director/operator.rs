@@ -61,6 +61,7 @@ impl FaultScheduler {
         }
         let Some(system) = self.world.node(leader).and_then(|n| n.system()) else { return Ok(()) };
         let configuration = system.configurations().latest().clone();
+        let is_demoted = system.configurations().is_demotion(&configuration);
         let learner = configuration.members.iter().find(|(_, m)| !m.voter).map(|(id, _)| *id);
         let voters: Vec<MemberId> = configuration.voters().collect();
         let joiner = self.operator.joiner.filter(|j| !configuration.members.contains_key(j));
@@ -68,6 +69,8 @@ impl FaultScheduler {
         let (fewest, most) = self.swarm.voters.clone().into_inner();
         let (change, subject) = match (learner, joiner) {
             (Some(member), _) if self.needs_replacement(member) => (Change::Remove, member),
+            // A demoted voter leaves for good, unless the operator changes its mind.
+            (Some(member), _) if is_demoted && self.random.chance(700) => (Change::Remove, member),
             (Some(member), _) => (Change::Promote, member),
             (None, Some(member)) if self.needs_replacement(member) => {
                 self.operator.joiner = None;
@@ -84,7 +87,7 @@ impl FaultScheduler {
                 None if self.random.chance(250) => return self.transfer(leader, &voters),
                 None => match self.random.pick(&voters) {
                     Some(&member) if voters.len() > fewest && self.can_remove_safely(member, &voters) => {
-                        (Change::Remove, member)
+                        (if self.random.chance(300) { Change::Demote } else { Change::Remove }, member)
                     }
                     _ => return Ok(()),
                 },
@@ -104,6 +107,7 @@ impl FaultScheduler {
             Change::AddLearner => Fault::AddLearner,
             Change::Promote => Fault::Promote,
             Change::Remove => Fault::Remove,
+            Change::Demote => Fault::Demote,
         });
         let operation = self.operator.next_operation_id();
         let stale = self.random.chance(60) && version > 1;
@@ -204,6 +208,11 @@ impl FaultScheduler {
         let Some(status) = member.node.as_ref().map(|n| n.status(local)) else { return Ok(()) };
         if status.lease {
             self.world.coverage.count_rule(crate::coverage::Rule::LeaseHeld);
+        }
+        if status.is_configuration_in_force
+            && let Some(system) = member.node.as_ref().and_then(|node| node.system())
+        {
+            self.world.retirement.check_demotion(system.configurations())?;
         }
         for removed in status.removed {
             let gone = self.world.members.get(&removed.member).is_none_or(|m| m.destroyed);

@@ -3,7 +3,7 @@
 
 use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
-use synod_log::membership::Configurations;
+use synod_log::membership::{Configuration, Configurations};
 use synod_log::{MemberId, Slot};
 
 /// The highest chosen prefix that each disk ever had.
@@ -22,9 +22,7 @@ impl Retirement {
     /// # Errors
     /// Returns a violation if its vote may still be needed.
     pub fn check(&self, member: MemberId, configurations: &Configurations) -> Result<(), Violation> {
-        let gone = |c: &&synod_log::membership::Configuration| {
-            c.removed.as_ref().is_some_and(|(removed, _)| *removed == member)
-        };
+        let gone = |c: &&Configuration| c.removed.as_ref().is_some_and(|(removed, _)| *removed == member);
         let Some(without) = configurations.all().iter().find(gone) else {
             // Either the removal is older than the configurations, or it never happened.
             return match configurations.removal_slot(member) {
@@ -32,6 +30,25 @@ impl Retirement {
                 None => violation("only removed members retire", format!("{member:?} was never removed")),
             };
         };
+        self.check_prefix(without, configurations)
+    }
+
+    /// Checks that the voter which the newest configuration has demoted, if it has, may stop now.
+    ///
+    /// # Errors
+    /// Returns a violation if its vote may still be needed.
+    pub fn check_demotion(&self, configurations: &Configurations) -> Result<(), Violation> {
+        if !configurations.is_demotion(configurations.latest()) {
+            return Ok(());
+        }
+        self.check_prefix(configurations.latest(), configurations)
+    }
+
+    fn check_prefix(
+        &self,
+        without: &Configuration,
+        configurations: &Configurations,
+    ) -> Result<(), Violation> {
         let needed = without.effective_from.previous();
         let holding: BTreeSet<MemberId> =
             self.0.iter().filter(|(_, held)| **held >= needed).map(|(member, _)| *member).collect();
@@ -40,7 +57,7 @@ impl Retirement {
             true => Ok(()),
             false => violation(
                 "removed members respond until a quorum holds their prefix",
-                format!("{member:?} stops; only {holding:?} have {needed:?} on disk"),
+                format!("a voter stops; only {holding:?} have {needed:?} on disk"),
             ),
         }
     }

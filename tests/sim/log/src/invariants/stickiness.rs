@@ -3,7 +3,7 @@
 use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::messages::{Accept, Heartbeat, HeartbeatReply, PreVoteReply};
+use synod_paxos::messages::{Accept, Heartbeat, HeartbeatReply, PreVote, PreVoteReply};
 use synod_paxos::{Ballot, Instant, MemberId, Message};
 
 /// The last leader that a member heard.
@@ -30,6 +30,13 @@ impl LeaderStickiness {
     /// Records a message that is delivered to `to`.
     pub fn on_delivered(&mut self, to: MemberId, message: &Message) {
         self.beat = None;
+        // A leader that hands over to itself has stepped down, and releases its followers.
+        if let Message::PreVote(PreVote { ballot, leader_transfer: Some(former), .. }) = message
+            && ballot.member == former.member
+            && let Some(heard) = self.heard.get_mut(&to)
+        {
+            heard.gone |= heard.ballot == *former;
+        }
         if let Message::Heartbeat(Heartbeat { ballot, has_quorum, .. })
         | Message::Accept(Accept { ballot, has_quorum, .. }) = message
         {

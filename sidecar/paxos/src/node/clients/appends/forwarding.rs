@@ -1,14 +1,12 @@
 //! The sender's side of forwarded commands: in order, bounded in bytes, and resent until the leader has them.
 
-use super::{Appends, InFlight, MAX_ABANDONED_BYTES, Stage};
-use crate::bounds::{ITEM_BYTES, REQUEST_ITEMS};
+use super::{Appends, InFlight, Stage};
 use crate::io::Rejection;
 use crate::log::Reply;
 use crate::messages::{Forward, ForwardOutcome, ForwardReply, ForwardsTaken};
 use crate::node::shared::Shared;
 use crate::types::{Ballot, Instant, RequestId};
-use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
-use alloc::vec::Vec;
+use alloc::collections::VecDeque;
 use bytes::Bytes;
 use core::time::Duration;
 
@@ -37,14 +35,7 @@ impl Appends {
         debug_assert_ne!(leader.member, shared.me, "a leader queues its own commands");
         if !self.is_forwarding_under(leader) {
             // Commands that were forwarded under another ballot are settled by its successor's LeaderStart.
-            (self.abandoned, self.abandoned_bytes) = (BTreeMap::new(), 0);
-            self.abandoned_sequences.clear();
             (self.in_flight, self.in_flight_bytes, self.in_flight_commands) = (VecDeque::new(), 0, 0);
-        }
-        // No client waits for an abandoned command, so only this limit bounds their memory.
-        let abandoned_memory = self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES;
-        if abandoned_memory > MAX_ABANDONED_BYTES {
-            return self.reject(shared, request, &Rejection::Backpressure);
         }
         let Some(own) = self.groups.get_mut(&request) else { return };
         let sequence = match self.forwarded {
@@ -54,7 +45,7 @@ impl Appends {
         self.forwarded = Some((leader, sequence));
         own.stage = Stage::Forwarded { ballot: leader, sequence };
         let (command, commands) = (own.group.encode(), own.requests.len());
-        self.in_flight.push_back(InFlight { sequence, bytes: command.len(), commands, sent: now });
+        self.in_flight.push_back(InFlight { request, sequence, bytes: command.len(), commands, sent: now });
         self.in_flight_commands += commands;
         self.in_flight_bytes += command.len();
         shared.send(leader.member, Forward { request, ballot: leader, sequence, command });
@@ -90,29 +81,25 @@ impl Appends {
         if leader.member == shared.me || !self.is_forwarding_under(leader) {
             return;
         }
-        let mut late = BTreeSet::new();
-        for command in self.in_flight.iter_mut().filter(|command| now.since(command.sent) >= timeout) {
-            command.sent = now;
-            late.insert(command.sequence);
-        }
-        if late.is_empty() {
-            return;
-        }
-        let mut again: Vec<(u64, RequestId, Bytes)> = Vec::new();
-        for (sequence, (request, command)) in &self.abandoned {
-            if late.contains(sequence) {
-                again.push((*sequence, *request, command.clone()));
-            }
-        }
-        for (request, own) in &self.groups {
-            if let Some(sequence) = self.sequence_of(own)
-                && late.contains(&sequence)
-            {
-                again.push((sequence, *request, own.group.encode()));
-            }
-        }
-        again.sort_unstable_by_key(|(sequence, _, _)| *sequence);
-        for (sequence, request, command) in again {
+        for late in self.in_flight.iter_mut().filter(|command| now.since(command.sent) >= timeout) {
+            let InFlight { request, sequence, .. } = *late;
+            late.sent = now;
+            let stage = Stage::Forwarded { ballot: leader, sequence };
+            let command = match self.groups.get(&request).filter(|own| own.stage == stage) {
+                Some(own) => own.group.encode(),
+                // Its client has given up, perhaps because the link loses large messages. An empty command closes the gap in
+                // the sequence numbers, and the leader rejects it.
+                None => {
+                    inject!(CancelledForwardBlocks, continue);
+                    inject!(CancelledForwardKeepsItsSize, {
+                        let command = alloc::vec![0; late.bytes].into();
+                        shared.send(leader.member, Forward { request, ballot: leader, sequence, command });
+                        continue;
+                    });
+                    self.in_flight_bytes -= core::mem::take(&mut late.bytes);
+                    Bytes::new()
+                }
+            };
             shared.send(leader.member, Forward { request, ballot: leader, sequence, command });
         }
     }

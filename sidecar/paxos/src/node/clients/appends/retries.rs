@@ -49,10 +49,7 @@ impl Appends {
         inject!(RetriedAcrossSnapshot, self.retry_earlier_ballots(shared, highest));
         let is_in_flight = |stage| matches!(stage, Stage::Forwarded { .. } | Stage::Proposed(_));
         for request in self.requests_in_stage(is_in_flight) {
-            if let Some(own) = self.remove(request) {
-                self.abandon(request, &own);
-                own.reject(shared, &Rejection::OutcomeUnknown);
-            }
+            self.reject(shared, request, &Rejection::OutcomeUnknown);
         }
         // Returned commands are in no slot, and the LeaderStart that they wait for may have been skipped.
         self.retry_earlier_ballots(shared, highest);
