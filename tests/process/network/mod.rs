@@ -184,14 +184,18 @@ async fn a_distant_voter_catches_up_on_a_link_of_twice_the_append_rate() {
 /// Heartbeats still arrive, but no entry does.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: network"]
-async fn a_leader_whose_large_packets_vanish_is_replaced() {
+async fn every_member_serves_although_large_packets_vanish_at_the_leader() {
     let (mut testbed, workload) = start_three().await;
-    let [leader, followers @ ..] = testbed.roles().await;
-    // Four times what a handover should take. Any unrelated election would also end the outage, sooner or later.
+    let leader = testbed.leader().await;
+    // Four times what a new connection should take.
     testbed.deadline = Duration::from_secs(40);
     testbed.router.set_largest_packet(leader, 1_400);
-    workload.expect_handover(&testbed, leader, &followers).await;
-    workload.finish(&testbed, &followers).await;
+    for member in &testbed.cluster.members {
+        let large = || async { member.client().append(vec![7; 20_000]).await };
+        tokio::time::timeout(testbed.deadline, crate::common::until("a large append", large)).await.unwrap();
+    }
+    workload.expect_progress(&testbed, &THREE).await;
+    workload.finish(&testbed, &THREE).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -17,6 +17,19 @@ use tonic::transport::{Channel, Endpoint};
 /// and a new attempt finds a repaired path sooner than TCP's own backoff.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Bytes in a TCP segment of [`Packets::Small`]. With all headers it fits the smallest MTU of IPv6, also inside a tunnel.
+const SMALL_SEGMENT_BYTES: u32 = 1_024;
+
+/// The size of a connection's packets, in both directions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Packets {
+    /// As large as the interface's MTU allows.
+    #[default]
+    Full,
+    /// For a path that drops larger ones without a word, because of a wrong MTU.
+    Small,
+}
+
 trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Duplex for S {}
@@ -28,12 +41,32 @@ pub fn set_stall_timeout(socket: impl AsFd, stall: Duration) -> io::Result<()> {
 }
 
 /// Opens a TCP connection from the local address `from`.
-pub(super) async fn connect_tcp(remote: SocketAddr, from: Option<IpAddr>) -> io::Result<TcpStream> {
+pub(super) async fn connect_tcp(
+    remote: SocketAddr,
+    from: Option<IpAddr>,
+    packets: Packets,
+) -> io::Result<TcpStream> {
     let socket = if remote.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     if let Some(from) = from.filter(|from| from.is_ipv4() == remote.is_ipv4()) {
         socket.bind(SocketAddr::new(from, 0))?;
     }
+    if packets == Packets::Small {
+        socket2::SockRef::from(&socket).set_tcp_mss(SMALL_SEGMENT_BYTES)?;
+    }
     tokio::time::timeout(CONNECT_TIMEOUT, socket.connect(remote)).await?
+}
+
+/// Opens a TCP connection to a peer.
+pub(super) async fn connect_peer(
+    context: &Context,
+    remote: SocketAddr,
+    packets: Packets,
+) -> io::Result<TcpStream> {
+    let mut stream = connect_tcp(remote, context.dial_from, packets).await?;
+    if let Some(number) = context.dev_number {
+        tokio::io::AsyncWriteExt::write_u8(&mut stream, number).await?;
+    }
+    Ok(stream)
 }
 
 /// Secures a connection to `address` with the current certificates, and starts HTTP/2 on it.
@@ -78,7 +111,7 @@ mod tests {
     async fn accepted_connections_inherit_the_stall_timeout() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         set_stall_timeout(&listener, Duration::from_secs(7)).unwrap();
-        let _dialled = connect_tcp(listener.local_addr().unwrap(), None).await.unwrap();
+        let _dialled = connect_tcp(listener.local_addr().unwrap(), None, Packets::Full).await.unwrap();
         let (accepted, _) = listener.accept().await.unwrap();
         assert_eq!(sockopt::tcp_user_timeout(&accepted).unwrap(), 7_000);
     }

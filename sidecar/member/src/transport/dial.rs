@@ -1,6 +1,6 @@
 //! The outgoing side: one task for each address, which keeps three streams to the member at that address.
 
-use super::connection::{connect_tcp, open_channel};
+use super::connection::{Packets, connect_peer, open_channel};
 use super::link::{Frames, Lanes, Link};
 use super::port_probe::is_refused;
 use super::resolver::{Resolved, Resolver};
@@ -298,10 +298,14 @@ struct Connections {
 }
 
 /// Connects to the first of the addresses that accepts.
-async fn connect_lanes(context: &Context, addresses: &[SocketAddr]) -> Result<Connections, DialError> {
+async fn connect_lanes(
+    context: &Context,
+    addresses: &[SocketAddr],
+    packets: Packets,
+) -> Result<Connections, DialError> {
     let mut failure = io::ErrorKind::AddrNotAvailable.into();
     for &remote in addresses {
-        let (began, connect) = (Instant::now(), || connect_tcp(remote, context.dial_from));
+        let (began, connect) = (Instant::now(), || connect_peer(context, remote, packets));
         match tokio::try_join!(connect(), connect(), connect()) {
             Ok(streams) => {
                 // A whole second is the wait for the retransmission of a lost SYN.
@@ -402,14 +406,23 @@ async fn connect(
     timeouts: &mut Timeouts,
 ) -> Result<(), DialError> {
     let Resolved { addresses, expected } = resolver.resolve(address).await.map_err(DialError::Resolve)?;
-    let connections = connect_lanes(context, &addresses).await?;
+    let packets = timeouts.packets();
+    let connections = connect_lanes(context, &addresses, packets).await?;
     let (remote, keep_alive) = (connections.remote, timeouts.keep_alive(connections.round_trip));
     if listed && expected.is_none() {
         // The address belongs to a member, whose incoming connections are then preferred.
         context.known.add(remote.ip());
     }
-    let own = context.identity().borrow().clone();
-    let streams = open_streams(context, address, &own, connections, timeouts).await?;
+    let (own, began) = (context.identity().borrow().clone(), Instant::now());
+    let streams = open_streams(context, address, &own, connections, timeouts).await;
+    timeouts.on_attempt(streams.is_err(), began.elapsed());
+    let streams = streams?;
+    if packets == Packets::Small {
+        tracing::info!(
+            address,
+            "this connection uses small packets, because the last handshake got stuck: check the MTU"
+        );
+    }
     let Greeting { member, incarnation, process, quarantined, .. } = streams[0].greeting;
     let member = MemberId(member);
     if expected.is_some_and(|expected| expected != member) {
@@ -428,7 +441,7 @@ async fn connect(
         return Err(DialError::Own);
     }
     resolver.remember(remote, member);
-    let peer = LinkedPeer { address: address.to_owned(), remote, process, keep_alive };
+    let peer = LinkedPeer { address: address.to_owned(), remote, process, keep_alive, packets };
     let _claim = LinkClaim::take(context, member, peer).ok_or(DialError::AlreadyLinked)?;
     let began = Instant::now();
     run_link(context, address, own.member, streams).await;

@@ -157,6 +157,7 @@ struct LinkedPeer {
     process: u64,
     /// The timeouts of the control connection.
     keep_alive: KeepAlive,
+    packets: connection::Packets,
 }
 
 /// State that dialling and accepting share.
@@ -168,6 +169,8 @@ pub struct Context {
     pub tls: Option<Tls>,
     /// Local address for connections to peers; `None`: the system chooses.
     pub(crate) dial_from: Option<IpAddr>,
+    /// In a dev cluster, the byte with which connections begin. It tells the proxy between the members who is dialling.
+    dev_number: Option<u8>,
     /// Addresses at which members were reached: connections from there are preferred.
     pub known: KnownPeers,
     contacts: broadcast::Sender<Contact>,
@@ -185,7 +188,12 @@ pub struct Context {
 
 impl Context {
     /// A context for the running core.
-    pub fn new(shared: Arc<Shared>, tls: Option<Tls>, dial_from: Option<IpAddr>) -> Context {
+    pub fn new(
+        shared: Arc<Shared>,
+        tls: Option<Tls>,
+        dial_from: Option<IpAddr>,
+        dev_number: Option<u8>,
+    ) -> Context {
         let contacts = broadcast::Sender::new(64);
         let known = KnownPeers::default();
         // The core has drawn its seed in the same way, so this does not fail; 0 would only disable the check.
@@ -194,6 +202,7 @@ impl Context {
             shared,
             tls,
             dial_from,
+            dev_number,
             known,
             contacts,
             linked: Arc::default(),
@@ -234,12 +243,12 @@ impl Context {
     /// # Errors
     /// If the member is not connected, or the new connection fails.
     pub(crate) async fn channel(&self, member: MemberId) -> Result<Channel, Status> {
-        let linked =
-            self.linked.lock().get(&member).map(|peer| (peer.address.clone(), peer.remote, peer.keep_alive));
-        let (address, remote, keep_alive) =
+        let path = |peer: &LinkedPeer| (peer.address.clone(), peer.remote, peer.keep_alive, peer.packets);
+        let linked = self.linked.lock().get(&member).map(path);
+        let (address, remote, keep_alive, packets) =
             linked.ok_or_else(|| Status::unavailable(format!("{member} is not connected")))?;
         let opening = async {
-            let stream = connection::connect_tcp(remote, self.dial_from).await?;
+            let stream = connection::connect_peer(self, remote, packets).await?;
             let securing = connection::open_channel(self, &address, stream, keep_alive.for_values());
             tokio::time::timeout(MAX_HANDSHAKE, securing).await?
         };

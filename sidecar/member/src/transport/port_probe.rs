@@ -1,7 +1,7 @@
 //! Finds out whether anything still listens where a connection to a peer broke: a killed process resets its
 //! connections and refuses new ones at once, while a lost node or a cut link does not respond at all.
 
-use super::connection::connect_tcp;
+use super::connection::{Packets, connect_tcp};
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -16,7 +16,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) async fn is_refused(remote: SocketAddr, from: Option<IpAddr>) -> bool {
     for pause in ATTEMPT_DELAYS {
         tokio::time::sleep(pause).await;
-        match tokio::time::timeout(PROBE_TIMEOUT, connect_tcp(remote, from)).await {
+        match tokio::time::timeout(PROBE_TIMEOUT, connect_tcp(remote, from, Packets::Full)).await {
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return true,
             // A listener that is about to close still accepts, or resets what it had accepted.
             Ok(Ok(_)) => {}

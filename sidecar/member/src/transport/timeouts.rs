@@ -2,6 +2,7 @@
 //! enough: queues, packet loss and a starved process do not show in the round trip of an idle path (docs: reference/settings.md,
 //! "How timeouts adapt").
 
+use super::connection::Packets;
 use std::time::Duration;
 
 /// Timeout of the TLS handshake and the greetings together, at first and at most.
@@ -47,11 +48,13 @@ pub(super) struct Timeouts {
     ping: Duration,
     /// The process that was reached last.
     process: u64,
+    /// For the next attempt.
+    packets: Packets,
 }
 
 impl Default for Timeouts {
     fn default() -> Timeouts {
-        Timeouts { handshake: MIN_HANDSHAKE, ping: MIN_PING, process: 0 }
+        Timeouts { handshake: MIN_HANDSHAKE, ping: MIN_PING, process: 0, packets: Packets::Full }
     }
 }
 
@@ -65,6 +68,18 @@ impl Timeouts {
     pub(super) fn keep_alive(&self, round_trip: Duration) -> KeepAlive {
         let timeout = self.ping.max(round_trip * ROUND_TRIPS_PER_PING).min(MAX_PING);
         KeepAlive { interval: Duration::from_millis(500), timeout, stall: MIN_STALL.max(2 * timeout) }
+    }
+
+    pub(super) fn packets(&self) -> Packets {
+        self.packets
+    }
+
+    /// Records how an attempt has ended. The handshake is larger than any packet, so it gets stuck on a path that drops large
+    /// ones. It also gets stuck at a peer that hangs, so the attempts alternate, and each new link first tries full packets.
+    pub(super) fn on_attempt(&mut self, has_failed: bool, elapsed: Duration) {
+        let was_stuck = has_failed && elapsed >= MIN_HANDSHAKE;
+        self.packets =
+            if was_stuck && self.packets == Packets::Full { Packets::Small } else { Packets::Full };
     }
 
     pub(super) fn on_handshake_timeout(&mut self) {
