@@ -173,6 +173,7 @@ pub fn main() -> ExitCode {
         // A read of standard input that nobody waits for any more must not hold the process.
         runtime.shutdown_background();
     }
+    synod_net::log_queue::flush();
     match result {
         Ok(()) => ExitCode::SUCCESS,
         // A closed pipe (`synod read | head`) is not an error.

@@ -86,6 +86,9 @@ pub(super) struct Options {
     /// Dial peers from this address of the host, if it has several.
     #[arg(long, env = "SYNOD_DIAL_FROM", value_name = "ADDRESS")]
     dial_from: Option<IpAddr>,
+    /// For `synod dev`: the number with which connections to peers begin.
+    #[arg(long, hide = true)]
+    dev_number: Option<u8>,
     /// A file with the peers' addresses, one a line; read again when it changes.
     #[arg(long, env = "SYNOD_PEERS_FILE", value_name = "FILE")]
     peers_file: Option<PathBuf>,
@@ -214,6 +217,7 @@ impl Options {
             namespace: self.namespace.unwrap_or_default(),
             advertise: self.advertise,
             dial_from: self.dial_from,
+            dev_number: self.dev_number,
             peers: PeerSource::new(self.peers, self.peers_file),
             tls_dir: self.tls_dir,
             insecure: self.insecure,

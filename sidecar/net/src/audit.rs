@@ -2,12 +2,14 @@
 //!
 //! Its events are lines of the process's log, so their rate limits belong to the process, too.
 
+use crate::log_queue;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const TARGET: &str = "synod::audit";
+/// The target of the audit log's events.
+pub const TARGET: &str = "synod::audit";
 /// The fixed window of the rate limits.
 const WINDOW: Duration = Duration::from_secs(10);
 /// Longest subject or detail, in bytes. Clients choose parts of both.
@@ -15,8 +17,14 @@ const MAX_TEXT_BYTES: usize = 1_024;
 /// The result of what has succeeded.
 pub const OK: &str = "OK";
 
-/// The number of events in the current window, by kind and grant.
-static COUNTS: Mutex<BTreeMap<(Event, Option<String>), u64>> = Mutex::new(BTreeMap::new());
+/// The events of the current window, by kind and grant.
+static COUNTS: Mutex<BTreeMap<(Event, Option<String>), Counts>> = Mutex::new(BTreeMap::new());
+
+#[derive(Default)]
+struct Counts {
+    logged: u64,
+    suppressed: u64,
+}
 
 /// The kinds of events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::Display)]
@@ -39,6 +47,16 @@ impl Event {
             Event::Denial => 50,
             Event::Connection | Event::Change => 1_024,
             Event::Admin => u64::MAX,
+        }
+    }
+
+    /// The bytes that may wait for a blocked standard error before such events are only counted. The limits differ, so that
+    /// denials cannot hide a change.
+    fn backlog_limit(self) -> usize {
+        match self {
+            Event::Denial | Event::Connection => 4 << 20,
+            Event::Change => 16 << 20,
+            Event::Admin => usize::MAX,
         }
     }
 }
@@ -122,14 +140,19 @@ fn is_within_limit(event: Event, grant: Option<String>) -> bool {
         runtime.spawn(end_window());
     }
     let count = counts.entry((event, grant)).or_default();
-    *count += 1;
-    *count <= event.limit()
+    let is_logged = count.logged < event.limit() && log_queue::backlog_bytes() < event.backlog_limit();
+    if is_logged {
+        count.logged += 1;
+    } else {
+        count.suppressed += 1;
+    }
+    is_logged
 }
 
 async fn end_window() {
     tokio::time::sleep(WINDOW).await;
     let counts = std::mem::take(&mut *COUNTS.lock());
-    for ((event, grant), count) in counts.into_iter().filter(|((event, _), count)| *count > event.limit()) {
-        tracing::warn!(target: TARGET, %event, grant, suppressed = count - event.limit(), "audit");
+    for ((event, grant), count) in counts.into_iter().filter(|(_, count)| count.suppressed > 0) {
+        tracing::warn!(target: TARGET, %event, grant, suppressed = count.suppressed, "audit");
     }
 }

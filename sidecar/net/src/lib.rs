@@ -6,6 +6,7 @@
 pub mod access;
 pub mod audit;
 pub mod connections;
+pub mod log_queue;
 pub mod runtime;
 pub mod spans;
 pub mod tls;

@@ -379,6 +379,11 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
     register_disk_space(&mut registry, running.shared.space());
     register_buffers(&mut registry, running, status.unwritten_bytes);
     descriptors(&mut registry);
+    registry.register(
+        "dropped_log_lines",
+        "Diagnostic lines that were dropped because nobody read standard error",
+        synod_net::log_queue::dropped_lines(),
+    );
     if let Some(tls) = &running.tls {
         register_certificates(&mut registry, tls.validity());
     }
