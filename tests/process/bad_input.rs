@@ -31,6 +31,29 @@ async fn append_expecting_error(cluster: &Cluster, entries: Vec<Bytes>) -> Reque
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
+async fn each_service_names_its_own_limit() {
+    use synod_proto::v1::{AcquireLockRequest, ClaimRequest, GetRowsRequest};
+    use synod_proto::v1::{
+        locks_client::LocksClient, queues_client::QueuesClient, tables_client::TablesClient,
+    };
+    let cluster = Cluster::start_formed(1).await;
+    let (socket, name) = (|| channel(&cluster.members[0].socket).unwrap(), || "n".repeat(200_000));
+    let claim = ClaimRequest { queues: vec![name()], ..Default::default() };
+    let get = GetRowsRequest { table: name(), ..Default::default() };
+    let acquire = AcquireLockRequest { name: name(), ..Default::default() };
+    for (status, limit) in [
+        (QueuesClient::new(socket()).claim(claim).await.unwrap_err(), 128 << 10),
+        (TablesClient::new(socket()).get_rows(get).await.unwrap_err(), 128 << 10),
+        (LocksClient::new(socket()).acquire_lock(acquire).await.unwrap_err(), 32 << 10),
+    ] {
+        let error = synod_client::wire::error(&status);
+        assert_eq!(error.kind(), Reason::TooLarge.of(Resource::Request));
+        assert!(error.to_string().contains(&format!("the limit is: {limit} bytes")), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn oversized_requests_are_rejected() {
     let cluster = Cluster::start_formed(1).await;
     let large = Bytes::from(vec![b'x'; (1 << 20) + 1]);

@@ -188,9 +188,10 @@ fn change_error(error: &ChangeRejected) -> Failure {
         ChangeRejected::VersionConflict { .. } => Reason::Conflict.of(Resource::Configuration),
         ChangeRejected::Pending { .. } => Reason::Conflict.of(Resource::PendingChange),
         ChangeRejected::UnknownMember(_) => Reason::NotFound.of(Resource::Member),
-        ChangeRejected::UsedMember(_) | ChangeRejected::AlreadyVoter(_) | ChangeRejected::LastVoter(_) => {
-            Reason::Conflict.of(Resource::Member)
-        }
+        ChangeRejected::UsedMember(_)
+        | ChangeRejected::AlreadyVoter(_)
+        | ChangeRejected::AlreadyLearner(_)
+        | ChangeRejected::LastVoter(_) => Reason::Conflict.of(Resource::Member),
         ChangeRejected::Name(_) => Reason::Invalid.of(Resource::Member),
         ChangeRejected::TooMany => Reason::TooMany.of(Resource::Member),
     };

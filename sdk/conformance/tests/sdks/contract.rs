@@ -6,7 +6,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 /// Limits that no case reaches, and why.
-const UNTESTED_LIMITS: [(&str, &str); 14] = [
+const UNTESTED_LIMITS: [(&str, &str); 18] = [
+    ("calls that wait for any lock at one member", "needs a thousand threads in a blocking SDK"),
+    ("a gRPC request to queues or machines", "the process suite reaches it with raw requests"),
+    ("a gRPC request to tables", "the process suite reaches it with raw requests"),
+    ("a gRPC request to locks or schedules", "the process suite reaches it with raw requests"),
     ("waiters of a lock", "needs a thousand threads in a blocking SDK"),
     ("holders and waiters of all locks", "needs sixteen thousand threads in a blocking SDK"),
     ("names of checkpoints", "differs for remote clients; the process suite reaches it through the Rust SDK"),
@@ -43,12 +47,19 @@ fn table_rows(text: &str) -> Vec<Vec<&str>> {
     lines.map(|line| line.trim_matches('|').split('|').map(str::trim).collect()).collect()
 }
 
-/// The values that the cases give for `field`.
-fn cited_values(field: &str) -> BTreeSet<String> {
+fn list(value: &Value) -> Vec<Value> {
+    value.as_array().cloned().unwrap_or_default()
+}
+
+fn all_cases() -> Vec<Value> {
     let files = ["sdk/conformance/cases.json", "sdk/conformance/contract.json"];
     let files = files.map(|file| serde_json::from_str::<Value>(&read(file)).expect("JSON"));
-    let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
-    let cases = files.iter().flat_map(|file| list(&file["groups"])).flat_map(|group| list(&group["cases"]));
+    files.iter().flat_map(|file| list(&file["groups"])).flat_map(|group| list(&group["cases"])).collect()
+}
+
+/// The values that the cases give for `field`.
+fn cited_values(field: &str) -> BTreeSet<String> {
+    let cases = all_cases().into_iter();
     cases.flat_map(|case| list(&case[field])).filter_map(|name| name.as_str().map(str::to_owned)).collect()
 }
 
@@ -71,6 +82,25 @@ fn every_limit_of_the_socket_has_a_case() {
     let mut covered = cited_values("limits");
     covered.extend(UNTESTED_LIMITS.map(|(limit, _)| limit.to_owned()));
     assert_eq!(limits.collect::<BTreeSet<_>>(), covered);
+}
+
+#[test]
+fn every_limit_names_the_reason_that_its_case_gets() {
+    let (page, cases) = (read("docs/reference/limits.md"), all_cases());
+    let mut wrong = Vec::new();
+    for row in table_rows(text_between(&page, "## Appending", "## The volume")) {
+        let Some((reason, _)) = row[2].strip_prefix('`').and_then(|text| text.split_once(['`', '/'])) else {
+            continue;
+        };
+        let citing =
+            Vec::from_iter(cases.iter().filter(|case| list(&case["limits"]).contains(&row[0].into())));
+        let fails_so = |case: &&Value| case.to_string().contains(&format!(r#""reason":"{reason}""#));
+        let names_a_reason = |case: &&Value| case.to_string().contains(r#""reason":"#);
+        if citing.iter().any(names_a_reason) && !citing.iter().any(fails_so) {
+            wrong.push(row[0]);
+        }
+    }
+    assert_eq!(wrong, [""; 0]);
 }
 
 /// The identifiers in the source files below `folder`.

@@ -212,7 +212,7 @@ impl Content {
             return Ok(());
         }
         let message = format!(
-            "an append has at most 1 MiB, {ENTRIES} entries, {HEADERS} headers and {TAGS} tags, but this one has about {bytes} \
+            "an append has at most {BYTES} bytes, {ENTRIES} entries, {HEADERS} headers and {TAGS} tags, but this one has about {bytes} \
              bytes, {entries} entries, {headers} headers and {tags} tags: split it into appends, which are not atomic together"
         );
         Err(RequestError::local(Reason::TooLarge.of(Resource::Request), message))

@@ -26,10 +26,14 @@ pub(super) fn add_details(status: &Status) -> Option<Status> {
         return None;
     }
     let (reason, message) = match status.code() {
+        // Each service has its own limit, which the transport's message names after the size that it found.
         Code::OutOfRange => {
-            let message = "the message is larger than any request can be (1 MiB of payload and 4,096 entries): \
-                           split it into several requests, which are not atomic together";
-            (Reason::TooLarge.of(Resource::Request), message.to_owned())
+            let sizes =
+                status.message().rsplit_once("too large: ").map_or(status.message(), |(_, sizes)| sizes);
+            let message = format!(
+                "the request is too large for this call ({sizes}): split it into several requests, which are not atomic together"
+            );
+            (Reason::TooLarge.of(Resource::Request), message)
         }
         Code::Internal => (
             Reason::Invalid.of(Resource::Request),
