@@ -1,7 +1,7 @@
-//! The members of a dev cluster: processes of their own, each at a loopback address of its own.
+//! The members of a dev cluster: processes of their own, on ports of 127.0.0.1.
 
 use super::backup::Backup;
-use super::links::{HEALTH_PORT, Link, Links, MEMBER_PORT, PROXY_PORT};
+use super::links::{Link, Links};
 use super::remote::RemoteOptions;
 use super::{Options, Target, http};
 use crate::backup::BackupOptions;
@@ -175,7 +175,7 @@ impl Cluster {
             log: options.log.clone(),
             members: (0..MAX_MEMBERS).map(|_| Mutex::default()).collect(),
             size: AtomicUsize::default(),
-            links: Links::open(MAX_MEMBERS).await.context("cannot allocate loopback addresses")?,
+            links: Links::open(MAX_MEMBERS).await.context("cannot allocate ports of 127.0.0.1")?,
             backup: Mutex::default(),
         };
         cluster.set_size(usize::from(replicas))?;
@@ -196,7 +196,7 @@ impl Cluster {
     /// Sets the number of members, and publishes their addresses. It starts and stops no process.
     pub(super) fn set_size(&self, size: usize) -> anyhow::Result<()> {
         let addresses: Vec<String> =
-            self.links.hosts()[..size].iter().map(|host| format!("{host}:{PROXY_PORT}\n")).collect();
+            self.links.addresses()[..size].iter().map(|of| format!("{}\n", of.proxy)).collect();
         // Running members must never read half of the list.
         let path = self.dir.join(PEERS_FILE);
         let draft = path.with_extension("new");
@@ -366,7 +366,7 @@ impl Cluster {
     pub(super) fn health_address(&self, number: usize) -> SocketAddr {
         match self.health_port.zip(u16::try_from(number).ok()) {
             Some((port, number)) => (Ipv4Addr::LOCALHOST, port.saturating_add(number)).into(),
-            None => (self.links.hosts()[number], HEALTH_PORT).into(),
+            None => self.links.addresses()[number].health,
         }
     }
 
@@ -375,7 +375,7 @@ impl Cluster {
     }
 
     fn spawn(&self, number: usize) -> std::io::Result<Child> {
-        let hosts = self.links.hosts();
+        let addresses = self.links.addresses()[number];
         let mut command = Command::new(std::env::current_exe()?);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SYNOD_")) {
             command.env_remove(name);
@@ -384,9 +384,9 @@ impl Cluster {
         command.envs(self.archive.member_environment());
         command.arg("run").args(["--name", &format!("dev-{number}")]);
         command.arg("--data-dir").arg(self.data_dir(number)).arg("--socket").arg(self.socket(number));
-        command.arg(format!("--peer-listen={}:{MEMBER_PORT}", hosts[number]));
-        command.arg(format!("--advertise={}:{PROXY_PORT}", hosts[number]));
-        command.arg(format!("--dial-from={}", hosts[number]));
+        command.arg(format!("--peer-listen={}", addresses.member));
+        command.arg(format!("--advertise={}", addresses.proxy));
+        command.arg(format!("--dev-number={number}"));
         command.arg("--peers-file").arg(self.dir.join(PEERS_FILE));
         command.arg(format!("--health-listen={}", self.health_address(number)));
         command.args(["--disk-reserve", &(16_u64 << 20).to_string(), "--log", &self.log]);

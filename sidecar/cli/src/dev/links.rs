@@ -1,24 +1,16 @@
 //! The links between the members of a dev cluster: every one of them goes through here, so that it can be cut or slow.
+//!
+//! All members use 127.0.0.1, the only loopback address of macOS. So a member begins each connection with a byte that has its number.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Where a member listens for its peers.
-pub(super) const MEMBER_PORT: u16 = 7400;
-/// Where its peers dial it.
-pub(super) const PROXY_PORT: u16 = 7401;
-/// The port of a member's metrics, unless the user chooses one.
-pub(super) const HEALTH_PORT: u16 = 7402;
-/// The first member's last byte.
-const FIRST: u8 = 10;
-/// Number of attempts to find free addresses.
-const MAX_BIND_ATTEMPTS: usize = 64;
 /// Chunks in flight on a slow link, each way.
 const MAX_CHUNKS_IN_FLIGHT: usize = 256;
 const CHUNK_BYTES: usize = 16 << 10;
@@ -31,36 +23,43 @@ pub(super) struct Link {
     pub(super) delay: Duration,
 }
 
+/// The addresses of one member.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Addresses {
+    /// Where it listens for its peers.
+    pub(super) member: SocketAddr,
+    /// Where its peers dial it.
+    pub(super) proxy: SocketAddr,
+    /// Where it serves its metrics, unless the user chooses a port.
+    pub(super) health: SocketAddr,
+}
+
 /// The proxies between the members.
 #[derive(Debug)]
 pub(super) struct Links {
-    hosts: Vec<Ipv4Addr>,
+    addresses: Vec<Addresses>,
     links: watch::Sender<Vec<Link>>,
+    _reservations: Vec<TcpSocket>,
     _proxies: JoinSet<()>,
 }
 
 impl Links {
-    /// Finds a loopback address for each member, and listens at each.
+    /// Reserves the ports of each member, and starts its proxy.
     pub(super) async fn open(count: u8) -> io::Result<Links> {
         let links = watch::Sender::new(vec![Link::default(); usize::from(count)]);
-        let mut tries = 0;
-        let (hosts, listeners) = loop {
-            tries += 1;
-            match listen(count).await {
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse && tries < MAX_BIND_ATTEMPTS => {}
-                found => break found?,
-            }
-        };
-        let mut proxies = JoinSet::new();
-        for (listener, host) in listeners.into_iter().zip(&hosts) {
-            proxies.spawn(proxy(listener, *host, hosts.clone(), links.subscribe()));
+        let (mut addresses, mut reservations, mut proxies) = (Vec::new(), Vec::new(), JoinSet::new());
+        for to in 0..usize::from(count) {
+            let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+            let (member, health) = (reserve_port(&mut reservations)?, reserve_port(&mut reservations)?);
+            addresses.push(Addresses { member, proxy: listener.local_addr()?, health });
+            proxies.spawn(proxy(listener, to, member, links.subscribe()));
         }
-        Ok(Links { hosts, links, _proxies: proxies })
+        Ok(Links { addresses, links, _reservations: reservations, _proxies: proxies })
     }
 
     /// The members' addresses.
-    pub(super) fn hosts(&self) -> &[Ipv4Addr] {
-        &self.hosts
+    pub(super) fn addresses(&self) -> &[Addresses] {
+        &self.addresses
     }
 
     pub(super) fn now(&self) -> Vec<Link> {
@@ -77,40 +76,25 @@ impl Links {
     }
 }
 
-/// Binds an unused loopback address for each member.
-async fn listen(count: u8) -> io::Result<(Vec<Ipv4Addr>, Vec<TcpListener>)> {
-    let [second, third, ..] = uuid::Uuid::new_v4().into_bytes();
-    let (mut hosts, mut listeners) = (Vec::new(), Vec::new());
-    for number in 0..count {
-        let host = Ipv4Addr::new(127, second.max(1), third, FIRST + number);
-        // Check that the port is free; nothing else binds this random address.
-        drop(TcpListener::bind((host, MEMBER_PORT)).await?);
-        listeners.push(TcpListener::bind((host, PROXY_PORT)).await?);
-        hosts.push(host);
-    }
-    Ok((hosts, listeners))
+/// Keeps the system from giving a port to others, also while its member does not run. The socket never listens. It has the
+/// wildcard address, since both Linux and macOS then let the member bind the same port of 127.0.0.1.
+fn reserve_port(reservations: &mut Vec<TcpSocket>) -> io::Result<SocketAddr> {
+    let socket = TcpSocket::new_v4()?;
+    socket.bind((Ipv4Addr::UNSPECIFIED, 0).into())?;
+    // Only now, because macOS would otherwise choose a port that is in use at one address.
+    socket.set_reuseaddr(true)?;
+    let port = socket.local_addr()?.port();
+    reservations.push(socket);
+    Ok((Ipv4Addr::LOCALHOST, port).into())
 }
 
-/// Accepts the connections to one member.
-async fn proxy(
-    listener: TcpListener,
-    host: Ipv4Addr,
-    hosts: Vec<Ipv4Addr>,
-    links: watch::Receiver<Vec<Link>>,
-) {
-    let number = |address: IpAddr| hosts.iter().position(|host| IpAddr::V4(*host) == address);
-    let Some(to) = number(host.into()) else { return };
+/// Accepts the connections to the member with the number `to`.
+async fn proxy(listener: TcpListener, to: usize, member: SocketAddr, links: watch::Receiver<Vec<Link>>) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = listener.accept() => match accepted {
-                Ok((stream, remote)) => match number(remote.ip()) {
-                    Some(from) => {
-                        let member = SocketAddr::from((host, MEMBER_PORT));
-                        drop(connections.spawn(connect(stream, member, Ends { from, to }, links.clone())));
-                    }
-                    None => tracing::debug!(%remote, "a connection from an unknown member"),
-                },
+                Ok((stream, _)) => drop(connections.spawn(connect(stream, to, member, links.clone()))),
                 Err(error) => {
                     tracing::debug!(%error, "cannot accept a link");
                     tokio::time::sleep(Duration::from_millis(50)).await;
@@ -133,8 +117,10 @@ fn is_cut(links: &[Link], Ends { from, to }: Ends) -> bool {
 }
 
 /// Proxies one connection until an end closes it or the link is cut.
-async fn connect(stream: TcpStream, member: SocketAddr, ends: Ends, links: watch::Receiver<Vec<Link>>) {
-    let mut cut = links.clone();
+async fn connect(mut stream: TcpStream, to: usize, member: SocketAddr, links: watch::Receiver<Vec<Link>>) {
+    let from = stream.read_u8().await.map(usize::from).ok().filter(|from| *from < links.borrow().len());
+    let Some(from) = from else { return tracing::debug!(%member, "a connection from an unknown member") };
+    let (ends, mut cut) = (Ends { from, to }, links.clone());
     let forwarding = async {
         let other = TcpStream::connect(member).await?;
         stream.set_nodelay(true)?;
