@@ -190,7 +190,9 @@ impl KeySet {
         let connector = HttpsConnectorBuilder::new().with_tls_config(crate::tls::client_config(roots)?);
         let client =
             Client::builder(TokioExecutor::new()).build(connector.https_only().enable_http1().build());
-        let mut request = Request::get(url);
+        // Web application firewalls, such as that of AWS, reject requests without a User-Agent.
+        let mut request =
+            Request::get(url).header(header::USER_AGENT, concat!("synod/", env!("CARGO_PKG_VERSION")));
         if let Some(token) = token {
             request = request.header(header::AUTHORIZATION, format!("Bearer {}", token.trim()));
         }
