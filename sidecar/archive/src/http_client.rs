@@ -15,9 +15,12 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use synod_log::limits;
 
+/// Web application firewalls, such as that of AWS, reject requests without one.
+const USER_AGENT: &str = concat!("synod/", env!("CARGO_PKG_VERSION"));
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the response to an empty request, and for each piece of a response.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -30,7 +33,11 @@ const MAX_ERROR_CHARS: usize = 300;
 
 /// A pool of connections; clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Connector(Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>);
+pub(crate) struct Connector {
+    client: Client<HttpsConnector<connect::HttpConnector>, HttpRequestBody>,
+    /// Whether a server has ever responded. Until then, a failure more likely means a wrong endpoint than a hiccup.
+    has_responded: Arc<AtomicBool>,
+}
 
 impl Connector {
     /// Trusts the public CAs, and those in the PEM text `ca`.
@@ -59,7 +66,8 @@ impl Connector {
             .enable_http1()
             .wrap_connector(tcp);
         let mut builder = Client::builder(TokioExecutor::new());
-        Ok(Connector(builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT).build(https)))
+        let client = builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT).build(https);
+        Ok(Connector { client, has_responded: Arc::default() })
     }
 }
 
@@ -92,15 +100,24 @@ fn summarize_error(body: &[u8]) -> String {
 
 #[async_trait::async_trait]
 impl HttpService for Connector {
-    async fn call(&self, request: HttpRequest) -> std::result::Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> std::result::Result<HttpResponse, HttpError> {
+        request.headers_mut().insert(http::header::USER_AGENT, http::HeaderValue::from_static(USER_AGENT));
         let listing = request.uri().query().and_then(ListRequest::parse);
         let timed_out = |_| failure(HttpErrorKind::Timeout, &io::Error::other("the server does not respond"));
         let timeout =
             IDLE_TIMEOUT + Duration::from_secs(request.body().content_length() as u64 / MIN_UPLOAD_RATE);
-        let response = tokio::time::timeout(timeout, self.0.request(request)).await.map_err(timed_out)?;
+        let response =
+            tokio::time::timeout(timeout, self.client.request(request)).await.map_err(timed_out)?;
         let response = response.map_err(|error| {
-            failure(if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, &error)
+            // The library repeats a request after an error of every kind but the last.
+            let kind = match (self.has_responded.load(Ordering::Relaxed), error.is_connect()) {
+                (true, true) => HttpErrorKind::Connect,
+                (true, false) => HttpErrorKind::Request,
+                (false, _) => HttpErrorKind::Unknown,
+            };
+            failure(kind, &error)
         })?;
+        self.has_responded.store(true, Ordering::Relaxed);
         let (parts, mut body) = response.into_parts();
         if parts.status.is_redirection()
             && let Some(region) = parts.headers.get("x-amz-bucket-region")

@@ -4,16 +4,17 @@ use crate::directory::Directory;
 use crate::error::{Error, Result};
 use crate::http_client::Connector;
 use crate::keys::Keys;
+use crate::provider_settings::{check_azure, check_endpoint, check_gcs, check_s3};
 use crate::store::Repository;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::MicrosoftAzureBuilder;
 use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::path::Path as ObjectPath;
-use object_store::{ObjectStore, RetryConfig};
+use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -29,6 +30,38 @@ const CREDENTIALS: [&str; 7] = [
 ];
 /// Largest file of credentials, keys or CAs, in bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// Longest URL with its name, in bytes: the longest key of S3, GCS and Azure.
+const MAX_URL_BYTES: usize = 1_024;
+
+/// For how long a request is repeated while the store is overloaded or does not respond.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RetryPolicy {
+    /// Twice, because the caller repeats its short step itself, and reports the error meanwhile.
+    Step,
+    /// For a member's work of many requests, such as a restore: long enough for one stalled request, and short enough for its
+    /// status to show an outage.
+    Task,
+    /// For a command, which has nobody to start it again: as long as the library's default.
+    Command,
+}
+
+impl RetryPolicy {
+    fn retry_config(self) -> RetryConfig {
+        let default = RetryConfig::default();
+        // The library's own pauses hardly grow, so that its ten retries may be over after one second.
+        let backoff =
+            BackoffConfig { base: 4.0, max_backoff: Duration::from_secs(5), ..BackoffConfig::default() };
+        let persistent = RetryConfig { backoff, max_retries: usize::MAX, ..default.clone() };
+        match self {
+            RetryPolicy::Step => {
+                RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..default }
+            }
+            RetryPolicy::Task => RetryConfig { retry_timeout: Duration::from_secs(25), ..persistent },
+            RetryPolicy::Command => persistent,
+        }
+    }
+}
 
 /// A directory of archives, one for each cluster id that a log has had.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -123,8 +156,16 @@ impl Location {
     /// # Errors
     /// [`Error::Config`] if a setting or a file cannot be used.
     pub fn open(&self) -> Result<Repository> {
+        self.open_with(RetryPolicy::Step)
+    }
+
+    /// Like [`Location::open`], for work that a short failure of the store must not end.
+    ///
+    /// # Errors
+    /// [`Error::Config`] if a setting or a file cannot be used.
+    pub fn open_with(&self, retries: RetryPolicy) -> Result<Repository> {
         let secrets = self.read_secrets()?;
-        let (store, path) = self.connect(&secrets)?;
+        let (store, path) = self.connect(&secrets, retries)?;
         let path = format!("{}/{}", path.trim_matches('/'), self.name.trim_matches('/'));
         let prefix =
             ObjectPath::parse(path.trim_matches('/')).map_err(|error| Error::config("url", error))?;
@@ -170,7 +211,7 @@ impl Location {
     }
 
     /// Returns the store, and the path within it.
-    fn connect(&self, secrets: &Secrets) -> Result<(Arc<dyn ObjectStore>, String)> {
+    fn connect(&self, secrets: &Secrets, retries: RetryPolicy) -> Result<(Arc<dyn ObjectStore>, String)> {
         let (scheme, rest) = self.scheme_and_rest();
         if scheme != "s3" && (self.virtual_hosted || self.kms_key_id.is_some() || self.disable_checksums) {
             return Err(Error::config(
@@ -188,13 +229,23 @@ impl Location {
         if bucket.is_empty() || !bucket.bytes().all(is_name) || path.contains(['?', '#']) {
             return Err(Error::config("url", "write it as s3://BUCKET/PATH, without credentials or a query"));
         }
+        if self.url.len() + self.name.len() > MAX_URL_BYTES {
+            return Err(Error::config("url", format!("it is longer than {MAX_URL_BYTES} bytes")));
+        }
         if let Some(endpoint) = &self.endpoint {
             check_endpoint(endpoint)?;
         }
-        let http = Connector::new(secrets.ca.as_deref())?;
-        // Callers retry, and report the error meanwhile.
-        let retry =
-            RetryConfig { max_retries: 2, retry_timeout: Duration::from_secs(10), ..RetryConfig::default() };
+        Ok((self.connect_provider(scheme, bucket, secrets, retries)?, path.to_owned()))
+    }
+
+    fn connect_provider(
+        &self,
+        scheme: &str,
+        bucket: &str,
+        secrets: &Secrets,
+        retries: RetryPolicy,
+    ) -> Result<Arc<dyn ObjectStore>> {
+        let (http, retry) = (Connector::new(secrets.ca.as_deref())?, retries.retry_config());
         // Azure's workload identity supplies everything but the account, whose name alone is no credential.
         let uses_environment =
             secrets.credentials.keys().all(|name| scheme == "az" && name == "AZURE_STORAGE_ACCOUNT_NAME");
@@ -213,30 +264,38 @@ impl Location {
         // The library's message may quote a malformed credential.
         let invalid =
             |_| Error::config("credentials", format!("they are incomplete or malformed for {scheme}://"));
-        let store: Arc<dyn ObjectStore> = match scheme {
-            "s3" => Arc::new(self.configure_s3(builder!(AmazonS3Builder), bucket)?.build().map_err(invalid)?),
+        Ok(match scheme {
+            "s3" => {
+                let builder = self.configure_s3(builder!(AmazonS3Builder), bucket)?;
+                warn_about_profile(&builder);
+                Arc::new(builder.build().map_err(invalid)?)
+            }
             "gs" if self.endpoint.is_some() => {
                 return Err(Error::config("endpoint", "gs:// takes none; use s3:// for a compatible server"));
             }
-            "gs" => Arc::new(
-                builder!(GoogleCloudStorageBuilder).with_bucket_name(bucket).build().map_err(invalid)?,
-            ),
+            "gs" => {
+                let builder = builder!(GoogleCloudStorageBuilder).with_bucket_name(bucket);
+                check_gcs(&builder)?;
+                Arc::new(builder.build().map_err(invalid)?)
+            }
             "az" => {
                 let mut builder = builder!(MicrosoftAzureBuilder).with_container_name(bucket);
                 if let Some(endpoint) = &self.endpoint {
-                    builder = builder.with_endpoint(endpoint.clone());
+                    // With AZURE_STORAGE_USE_EMULATOR, the library would ignore the endpoint.
+                    builder = builder.with_endpoint(endpoint.clone()).with_use_emulator(false);
                 }
+                check_azure(&builder)?;
                 Arc::new(builder.build().map_err(invalid)?)
             }
             _ => return Err(Error::config("url", "it must begin with s3://, gs://, az:// or file://")),
-        };
-        Ok((store, path.to_owned()))
+        })
     }
 
     fn configure_s3(&self, builder: AmazonS3Builder, bucket: &str) -> Result<AmazonS3Builder> {
         let mut builder = builder.with_bucket_name(bucket).with_disable_bulk_delete(true);
         if let Some(endpoint) = &self.endpoint {
-            builder = builder.with_endpoint(endpoint);
+            // The library prefers the second key, which it takes from AWS_ENDPOINT_URL_S3.
+            builder = builder.with_endpoint(endpoint).with_config(AmazonS3ConfigKey::S3Endpoint, endpoint);
         }
         if let Some(region) = &self.region {
             builder = builder.with_region(region);
@@ -276,44 +335,18 @@ fn virtual_host(endpoint: &str, bucket: &str) -> Result<String> {
     })
 }
 
-/// Rejects an endpoint that object_store would panic on when it signs a request, which would end the member.
-fn check_endpoint(endpoint: &str) -> Result<()> {
-    let is_http = url::Url::parse(endpoint).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
-    // The library parses the endpoint both as a URL and as a URI, and the two accept different texts.
-    let is_uri = endpoint.contains("://") && endpoint.parse::<http::Uri>().is_ok();
-    if !is_http || !is_uri || endpoint.contains(['@', '?', '#']) {
-        return Err(Error::config("endpoint", "write it as https://HOST:PORT, without credentials"));
-    }
-    Ok(())
-}
-
-/// Like [`check_endpoint`], for everything that goes into a request to S3, wherever it came from.
-fn check_s3(builder: &AmazonS3Builder) -> Result<()> {
-    for key in [AmazonS3ConfigKey::Endpoint, AmazonS3ConfigKey::S3Endpoint] {
-        if let Some(endpoint) = builder.get_config_value(&key) {
-            check_endpoint(&endpoint)?;
-        }
-    }
-    let is_region = |region: &String| {
-        !region.is_empty() && region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-    };
-    if let Some(region) = builder.get_config_value(&AmazonS3ConfigKey::Region)
-        && !is_region(&region)
+/// The library reads no configuration files of AWS, and would silently use the machine's identity instead.
+fn warn_about_profile(builder: &AmazonS3Builder) {
+    static WARNING: Once = Once::new();
+    if std::env::var_os("AWS_PROFILE").is_some()
+        && builder.get_config_value(&AmazonS3ConfigKey::AccessKeyId).is_none()
     {
-        return Err(Error::config("region", "write it like eu-west-1"));
+        WARNING.call_once(|| {
+            tracing::warn!(
+                "AWS_PROFILE is ignored: to use that profile, first run `eval \"$(aws configure export-credentials --format env)\"`"
+            );
+        });
     }
-    // These two are sent in HTTP headers.
-    for key in [AmazonS3ConfigKey::AccessKeyId, AmazonS3ConfigKey::Token] {
-        if let Some(value) = builder.get_config_value(&key)
-            && !value.bytes().all(|byte| byte.is_ascii_graphic())
-        {
-            return Err(Error::config(
-                "credentials",
-                "the access key or the token contains spaces or control characters",
-            ));
-        }
-    }
-    Ok(())
 }
 
 impl Secrets {
@@ -354,6 +387,28 @@ mod tests {
         assert_eq!(value(AmazonS3ConfigKey::VirtualHostedStyleRequest), "true");
         for address in ["http://127.0.0.1:9000", "http://[::1]:9000"] {
             assert_eq!(configure(address).unwrap_err().field(), "endpoint");
+        }
+    }
+
+    #[test]
+    fn malformed_credentials_of_each_provider_are_named_and_not_quoted() {
+        let long = "stray".repeat(20_000);
+        for (url, name, value) in [
+            ("az://c", "AZURE_STORAGE_ACCOUNT_NAME", "account\nstray"),
+            ("az://c", "AZURE_STORAGE_ACCOUNT_NAME", "stray/../x"),
+            ("az://c", "AZURE_STORAGE_SAS_KEY", &long),
+            ("az://c", "AZURE_STORAGE_ACCOUNT_KEY", "stray!"),
+            ("s3://b", "AWS_ACCESS_KEY_ID", "key\nstray"),
+            ("s3://b", "AWS_SESSION_TOKEN", "stray\u{e4}"),
+            ("gs://b", "GOOGLE_SERVICE_ACCOUNT_KEY", r#"{"gcs_base_url": "stray"}"#),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            std::fs::write(dir.path().join(name), value).unwrap();
+            let location =
+                Location { url: url.into(), credentials_dir: Some(dir.path().into()), ..Location::default() };
+            let error = location.open().unwrap_err();
+            assert_eq!(error.field(), "credentials");
+            assert!(error.to_string().contains(name) && !error.to_string().contains("stray"), "{error}");
         }
     }
 

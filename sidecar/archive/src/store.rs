@@ -25,6 +25,8 @@ use synod_log::{ClusterId, Genesis, Slot, SystemState, Time, limits};
 
 /// Largest number of objects in an archive, which bounds the memory of a listing.
 const MAX_OBJECTS: usize = 4_000_000;
+/// A long listing logs its progress each time that it has this many more objects.
+const PROGRESS_OBJECTS: usize = 50_000;
 /// Number of deletions in flight.
 const CONCURRENT_DELETES: usize = 8;
 /// Number of cached log digests.
@@ -37,6 +39,8 @@ pub struct Traffic {
     pub requests: AtomicU64,
     /// Bytes of the objects that were put.
     pub uploaded_bytes: AtomicU64,
+    /// Objects that listings have returned.
+    pub listed_objects: AtomicU64,
 }
 
 /// A directory of archives in a store; clones share the client.
@@ -231,11 +235,7 @@ impl Archive {
             *catalog = self.list().await?;
             return Ok(());
         };
-        let mut fresh = Catalog::default();
-        // This also lists every name that sorts after `slots/`: snapshots, stop markers, successors and so on.
-        let offset = self.path(&format!("slots/{:020}", last.0));
-        self.collect(self.repository.request().list_with_offset(Some(&self.root), &offset), &mut fresh)
-            .await?;
+        let mut fresh = self.list_from(last).await?;
         self.collect(self.repository.request().list(Some(&self.path("checkpoints"))), &mut fresh).await?;
         // After the slots, because a file is uploaded before the slot that lists it.
         let newest = catalog.history_parts().next_back().map_or(0, |(version, _)| version);
@@ -257,6 +257,21 @@ impl Archive {
         Ok(())
     }
 
+    /// Lists the slots from `last` on, and every name that sorts after `slots/`: snapshots, stop markers, successors and so on.
+    async fn list_from(&self, last: Slot) -> Result<Catalog> {
+        let (mut catalog, offset) = (Catalog::default(), self.path(&format!("slots/{:020}", last.0)));
+        self.collect(self.repository.request().list_with_offset(Some(&self.root), &offset), &mut catalog)
+            .await?;
+        Ok(catalog)
+    }
+
+    /// Whether there are slots or markers that `known` lacks. It takes one short listing.
+    pub(crate) async fn has_grown(&self, known: &Catalog) -> Result<bool> {
+        let Some(last) = known.last() else { return Ok(true) };
+        let fresh = self.list_from(last.last).await?;
+        Ok(!fresh.contains(Name::Slots(last)) || fresh.objects.keys().any(|name| !known.contains(*name)))
+    }
+
     /// Lists only the markers of successors.
     pub async fn list_markers(&self) -> Result<Catalog> {
         self.list_folder("successors").await
@@ -275,6 +290,7 @@ impl Archive {
     ) -> Result<()> {
         let root = format!("{}/", self.root);
         while let Some(object) = listing.try_next().await.map_err(|error| self.repository.explain(&error))? {
+            self.repository.traffic.listed_objects.fetch_add(1, Ordering::Relaxed);
             let Some(name) = object.location.as_ref().strip_prefix(&root).and_then(Name::parse) else {
                 foreign::warn(object.location.as_ref());
                 continue;
@@ -288,6 +304,9 @@ impl Archive {
             );
             let modified = Time(u64::try_from(object.last_modified.timestamp_micros()).unwrap_or(0));
             catalog.objects.insert(name, ObjectInfo { bytes: object.size, modified });
+            if catalog.objects.len().is_multiple_of(PROGRESS_OBJECTS) {
+                tracing::info!(target: "synod::progress", objects = catalog.objects.len(), "listing the archive");
+            }
             if catalog.objects.len() > MAX_OBJECTS {
                 return Err(Error::Store(format!("the archive has more than {MAX_OBJECTS} objects")));
             }

@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 /// How often a verification starts over because objects have vanished.
 const MAX_PASSES: usize = 3;
-/// Number of rounds in which [`scrub`] reads every object.
+/// Number of rounds in which [`scrub`] reads every object, if its budget allows that.
 pub const SCRUB_ROUNDS: u64 = 7;
 
 /// The result of a verification.
@@ -95,28 +95,38 @@ pub async fn verify(archive: &Archive, since: Slot, progress: &mut dyn FnMut(u64
     }
 }
 
-/// Reads one of [`SCRUB_ROUNDS`] shares of the objects again, and returns those that have been
+/// The number of shares into which `bytes` are divided so that each fits the budget. It only ever doubles, so that objects keep
+/// their turn while the archive grows.
+fn scrub_rounds(bytes: u64, budget: u64) -> u64 {
+    SCRUB_ROUNDS * bytes.div_ceil(budget.max(1)).div_ceil(SCRUB_ROUNDS).next_power_of_two()
+}
+
+/// Reads one share of the objects again, of about `budget` bytes at most, and returns those that have been
 /// damaged or have lost their key since they were verified. The files of `manifest` are authenticated, and replaced ones only
 /// compared with their checksums. Parts of the erasure ledger are encrypted again, with the current key.
 ///
 /// # Errors
 /// If the store fails.
-pub async fn scrub(archive: &Archive, round: u64, manifest: &Manifest) -> Result<Vec<(Name, Error)>> {
+pub async fn scrub(
+    archive: &Archive,
+    round: u64,
+    budget: u64,
+    manifest: &Manifest,
+) -> Result<Vec<(Name, Error)>> {
+    let objects = archive.list().await?.objects;
+    let rounds = scrub_rounds(objects.values().map(|object| object.bytes).sum(), budget);
     let is_due = |name: &Name| {
-        let is_immutable = matches!(
-            name,
-            Name::Slots(_)
-                | Name::Snapshot(_)
-                | Name::Checkpoint(_)
-                | Name::History(..)
-                | Name::Ledger(_)
-                | Name::InheritedLedger
-        );
+        let rounds = match name {
+            Name::Slots(_) | Name::Snapshot(_) | Name::Checkpoint(_) | Name::History(..) => rounds,
+            // The ledger is small, and an old key may be deleted only after it has been encrypted again.
+            Name::Ledger(_) | Name::InheritedLedger => SCRUB_ROUNDS,
+            _ => return false,
+        };
         // The share follows from the name, so an object keeps its turn while others come and go.
-        is_immutable && xxh3_64(name.to_string().as_bytes()) % SCRUB_ROUNDS == round % SCRUB_ROUNDS
+        xxh3_64(name.to_string().as_bytes()) % rounds == round % rounds
     };
     let mut failures = Vec::new();
-    for name in archive.list().await?.objects.into_keys().filter(is_due) {
+    for name in objects.into_keys().filter(is_due) {
         let read = match (name, name.file_in(manifest)) {
             (Name::History(_, part), Some(file)) => archive.get_history_part(file, part).await.map(drop),
             (Name::History(..), None) => archive.check_history_object(name).await,
@@ -350,5 +360,16 @@ impl Verifier<'_> {
         if self.report.summary.ranges.last().is_none_or(|range| range.last_index < state.last_index()) {
             self.report.problems.push(Target::End.out_of_range(&self.report.summary));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_share_fits_the_budget() {
+        let rounds = [0, 700, 701, 1_400, 100_000].map(|bytes| scrub_rounds(bytes, 100));
+        assert_eq!(rounds, [7, 7, 14, 14, 1_792]);
     }
 }

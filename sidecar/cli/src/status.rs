@@ -58,7 +58,22 @@ pub(super) fn print(table: &Table) -> anyhow::Result<()> {
 pub(super) fn byte_progress_bar(length: u64) -> anyhow::Result<ProgressBar> {
     let bar = ProgressBar::new(length);
     bar.set_style(ProgressStyle::with_template("{msg:9} {bar:30} {bytes} of {total_bytes}, {eta} left")?);
+    if bar.is_hidden() {
+        tokio::spawn(print_progress_lines(bar.downgrade()));
+    }
     Ok(bar)
+}
+
+/// Shows the progress of long work where standard error is no terminal, as in a Job.
+async fn print_progress_lines(bar: indicatif::WeakProgressBar) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        let Some(bar) = bar.upgrade().filter(|bar| !bar.is_finished()) else { return };
+        if let Some(total @ 1..) = bar.length() {
+            let (done, total) = (HumanBytes(bar.position()), HumanBytes(total));
+            super::failure::print_stderr(format_args!("{}: {done} of {total}", bar.message()));
+        }
+    }
 }
 
 fn yes_or_no(value: bool) -> &'static str {

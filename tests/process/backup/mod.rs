@@ -1,5 +1,7 @@
 //! Backup and restore with real members (docs: reference/backup.md). `tests/sim/archive` tests the archive itself.
 
+mod cloud_proxy;
+mod clouds;
 mod coordination;
 mod demotion;
 mod erasures;

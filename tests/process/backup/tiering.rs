@@ -12,7 +12,10 @@ pub(super) async fn await_evicted(member: &Member, count: u64) {
 }
 
 /// A member with two verified history files, and its entries.
-async fn tiered_log(local_bytes: &str, prepare: impl FnMut(&mut Member)) -> (Cluster, Vec<(u64, Bytes)>) {
+pub(super) async fn tiered_log(
+    local_bytes: &str,
+    prepare: impl FnMut(&mut Member),
+) -> (Cluster, Vec<(u64, Bytes)>) {
     let cluster = Cluster::start_with(1, prepare).await;
     cluster.form().await;
     let member = &cluster.members[0];

@@ -164,8 +164,9 @@ fn scrubbing_reads_every_old_object_again() {
     let bucket = Bucket::new(&log);
     bucket.follow(&log);
     let found = || {
-        let rounds = (3..3 + SCRUB_ROUNDS)
-            .flat_map(|round| block_on(scrub(&bucket.archive, round, &Default::default())).unwrap());
+        let rounds = (3..3 + SCRUB_ROUNDS).flat_map(|round| {
+            block_on(scrub(&bucket.archive, round, u64::MAX, &Default::default())).unwrap()
+        });
         rounds.map(|(name, _)| name).collect::<std::collections::BTreeSet<Name>>()
     };
     assert!(found().is_empty());

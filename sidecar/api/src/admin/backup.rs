@@ -14,7 +14,8 @@ use std::time::Duration;
 use synod_archive::{ErasurePolicy, Error, Lineage, Location, Mode, Order, Source, Summary, Target};
 use synod_member::failure;
 use synod_member::maintenance::backup::{
-    Backup, BackupStatus, HoldStatus, MemberSource, RestoreOrder, RestorePhase, RestoreStatus, Restorer,
+    Backup, BackupStatus, HoldStatus, Inspection, Inspector, MemberSource, RestoreOrder, RestorePhase,
+    RestoreStatus, Restorer,
 };
 use synod_member::maintenance::checkpoints::{self, CHUNK_BYTES, Checkpoints};
 use synod_net::access::Permission;
@@ -30,8 +31,6 @@ use tonic::{Request, Response, Status};
 
 /// Largest request of either service, in bytes.
 const MAX_REQUEST_BYTES: usize = 16 << 10;
-/// Time limit of a listing of archives, so that the caller learns why it failed before its own timeout.
-const INSPECT_TIMEOUT: Duration = Duration::from_secs(18);
 /// Number of export requests that are served at once. Each may hold a snapshot in memory.
 const MAX_EXPORTS: usize = 2;
 
@@ -165,11 +164,12 @@ fn restore_state(status: RestoreStatus) -> wire::RestoreState {
 pub(crate) struct BackupService {
     backup: Backup,
     restorer: Restorer,
+    inspector: Inspector,
 }
 
 impl BackupService {
     pub(crate) fn new(backup: Backup, restorer: Restorer) -> BackupService {
-        BackupService { backup, restorer }
+        BackupService { backup, restorer, inspector: Inspector::default() }
     }
 
     /// The service behind the admin service's access check, for a router.
@@ -228,17 +228,21 @@ impl backup_server::Backup for BackupService {
         request: Request<wire::InspectArchiveRequest>,
     ) -> RpcResult<wire::InspectArchiveResponse> {
         let location = location(request.into_inner().location)?;
-        let listing = tokio::time::timeout(INSPECT_TIMEOUT, async { location.open()?.summaries().await });
-        let timed_out = |_| Err(Error::Store("the listing did not finish in time".to_owned()));
-        Ok(Response::new(match listing.await.unwrap_or_else(timed_out) {
-            Ok(all) => wire::InspectArchiveResponse {
-                archives: all.iter().map(archive_summary).collect(),
-                problem: None,
-            },
-            Err(error) => {
-                wire::InspectArchiveResponse { archives: Vec::new(), problem: Some(problem(&error)) }
+        let (archives, problem) = match self.inspector.inspect(location).await {
+            Inspection::Done(Ok(all)) => (all.iter().map(archive_summary).collect(), None),
+            Inspection::Done(Err(error)) => (Vec::new(), Some(problem(&error))),
+            Inspection::Listing(0) => {
+                (Vec::new(), Some(problem(&Error::Store("the store has not responded yet".to_owned()))))
             }
-        }))
+            Inspection::Listing(objects) => {
+                let message = format!("the listing continues, with {objects} objects so far");
+                (
+                    Vec::new(),
+                    Some(wire::BackupProblem { field: String::new(), reason: "Listing".into(), message }),
+                )
+            }
+        };
+        Ok(Response::new(wire::InspectArchiveResponse { archives, problem }))
     }
 
     async fn restore(&self, request: Request<wire::RestoreRequest>) -> RpcResult<wire::RestoreResponse> {

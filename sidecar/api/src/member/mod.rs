@@ -98,6 +98,8 @@ pub struct Config {
     pub advertise: String,
     /// Local address for connections to peers; `None`: the system chooses.
     pub dial_from: Option<IpAddr>,
+    /// In a dev cluster, the byte with which connections to peers begin.
+    pub dev_number: Option<u8>,
     /// Source of the peers' addresses.
     pub peers: PeerSource,
     /// Directory of the certificates; `None`: plaintext.
@@ -351,7 +353,7 @@ impl Member {
             space.clone(),
             synod_net::access::Access::new(metrics.access.clone()),
         ));
-        let context = Context::new(shared.clone(), tls.clone(), config.dial_from);
+        let context = Context::new(shared.clone(), tls.clone(), config.dial_from, config.dev_number);
         let checkpoints =
             Checkpoints::open(context.clone(), metrics.clone(), &config.data_dir, config.disk_reserve);
         let supervisor = Supervisor {

@@ -121,10 +121,10 @@ impl<S: Sink> Restore<S> {
         &self.archive
     }
 
-    /// Continues with other credentials, another branch or another log, and with a full listing. What was restored is kept
-    /// if it is a part of that branch.
-    pub(crate) fn switch_to(&mut self, archive: Archive) {
-        (self.archive, self.listing, self.has_reached) = (archive, Listing::default(), false);
+    /// Continues with other credentials, another branch or another log, and with `listing`, which may be empty. What was restored
+    /// is kept if it is a part of that branch.
+    pub(crate) fn switch_to(&mut self, archive: Archive, listing: Listing) {
+        (self.archive, self.listing, self.has_reached) = (archive, listing, false);
         self.destination = None;
     }
 

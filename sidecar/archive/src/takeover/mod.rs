@@ -214,7 +214,7 @@ impl<S: Sink> Takeover<S> {
     pub fn reconnect(&mut self, opened: Result<Repository>) -> Result<()> {
         self.listed_at = None;
         self.repository = opened.inspect_err(|_| self.timer = SilenceTimer::default())?;
-        self.restore.switch_to(self.repository.archive(self.restore.archive().cluster()));
+        self.restore.switch_to(self.repository.archive(self.restore.archive().cluster()), Listing::default());
         Ok(())
     }
 
@@ -244,6 +244,20 @@ impl<S: Sink> Takeover<S> {
 
     fn demotion(&self) -> Option<Demotion> {
         self.restore.state()?.demotions().current
+    }
+
+    /// Whether the source has archived slots or markers since the last poll. A standby asks this between its polls, because it
+    /// takes one request instead of about ten. It does not show a new heartbeat or another log in the directory.
+    ///
+    /// # Errors
+    /// If the store fails.
+    pub async fn has_news(&mut self, clock: &dyn Fn() -> Duration) -> Result<bool> {
+        let grown = self.restore.archive().has_grown(&self.restore.listing().catalog).await;
+        match &grown {
+            Ok(_) => self.timer.note_response(clock()),
+            Err(error) => self.note_failure(error),
+        }
+        grown
     }
 
     /// Reads what is new, and decides whether the new log may be created. Call it about once a second.
@@ -399,7 +413,9 @@ impl<S: Sink> Takeover<S> {
         let (archive, resolved) = self.resolve(order)?;
         let current = self.restore.archive();
         if is_final || (current.cluster(), current.branch) != (archive.cluster(), archive.branch) {
-            self.restore.switch_to(archive);
+            // A listing of a large archive takes minutes, so the directory's is not made again.
+            let listing = self.directory.archives.get(&archive.cluster()).filter(|_| lists).cloned();
+            self.restore.switch_to(archive, listing.unwrap_or_default());
         }
         if order.mode == Mode::Standby {
             self.register_standby(order.new_cluster).await?;

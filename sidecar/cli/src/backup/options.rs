@@ -5,14 +5,14 @@ use clap::Args;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
-use synod_archive::{Location, Repository};
+use synod_archive::{Location, Repository, RetryPolicy};
 use synod_member::maintenance::backup::{BackupConfig, WhenBehind};
 
 /// How to reach the object store.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Object store")]
 pub(crate) struct StoreOptions {
-    /// The URL of an S3-compatible server, instead of AWS.
+    /// The URL of a server that is compatible with S3 or Azure, instead of the provider's own.
     #[arg(long, env = "SYNOD_BACKUP_ENDPOINT", value_name = "URL")]
     backup_endpoint: Option<String>,
     /// The bucket's region.
@@ -56,9 +56,9 @@ impl StoreOptions {
     }
 
     pub(crate) fn open(&self, url: &str) -> synod_archive::Result<Repository> {
-        // Shows the warnings about foreign objects. It fails only if logging has started already.
-        drop(start_logging(LogFormat::Text, "synod_archive=warn"));
-        self.location(url).open()
+        // Shows the warnings about foreign objects, and the progress of a long listing. It fails only if logging has started already.
+        drop(start_logging(LogFormat::Text, "synod_archive=warn,synod::progress=info"));
+        self.location(url).open_with(RetryPolicy::Command)
     }
 }
 
@@ -100,7 +100,11 @@ impl BackupOptions {
             ..default
         };
         config.validate()?;
-        config.location.open()?;
+        match config.location.open() {
+            // These are in files, which the member reads again and reports in its status. The log must serve meanwhile.
+            Err(error) if ["credentials", "ca", "encryption"].contains(&error.field()) => {}
+            opened => drop(opened?),
+        }
         Ok(Some(config))
     }
 

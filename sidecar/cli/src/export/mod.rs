@@ -98,7 +98,7 @@ impl Destination {
             credentials_dir: self.to_credentials_dir.clone(),
             ..Location::default()
         };
-        location.open().context("--to cannot be used")
+        location.open_with(synod_archive::RetryPolicy::Command).context("--to cannot be used")
     }
 }
 

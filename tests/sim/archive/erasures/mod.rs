@@ -155,7 +155,7 @@ fn scrub_moves_the_ledger_to_the_current_key() {
         Repository::new(site.store.clone(), "shop".into(), keys.unwrap()).archive(log.genesis.cluster)
     });
     for round in 0..synod_archive::SCRUB_ROUNDS {
-        block_on(synod_archive::scrub(&both_keys, round, &log.last().history().manifest)).unwrap();
+        block_on(synod_archive::scrub(&both_keys, round, 1, &log.last().history().manifest)).unwrap();
     }
     let part =
         block_on(new_key.list()).unwrap().objects.into_keys().find(|name| matches!(name, Name::Ledger(_)));

@@ -56,6 +56,8 @@ pub struct BackupConfig {
     /// Time between two verifications, and for which merged objects are retained; 24 h by default.
     #[serde(deserialize_with = "duration")]
     pub verify_interval: Duration,
+    /// About how many bytes of older objects a verification downloads again at most; 4 GiB by default.
+    pub verify_bytes: u64,
     /// Tells this deployment from a clone of its volumes. By default, the machine and the place of the data directory do.
     pub owner: Option<String>,
 }
@@ -69,6 +71,7 @@ impl Default for BackupConfig {
             when_behind: WhenBehind::Hold,
             maintenance_interval: Duration::from_hours(1),
             verify_interval: Duration::from_hours(24),
+            verify_bytes: 4 << 30,
             owner: None,
         }
     }

@@ -6,7 +6,9 @@ use super::source::MemberSource;
 use super::state::{Job, State, record_outcome};
 use std::sync::Arc;
 use std::time::Duration;
-use synod_archive::{Archive, BranchId, Error, OBJECT_BYTES, Report, Result, Uploader, Verification};
+use synod_archive::{
+    Archive, BranchId, Error, OBJECT_BYTES, Report, Result, RetryPolicy, Uploader, Verification,
+};
 use synod_log::deletion::KnownCopy;
 use synod_log::value::HistoryOperation;
 use synod_net::runtime::clock;
@@ -54,7 +56,9 @@ async fn check(job: &Job, started: Instant, compacted: &mut Option<Instant>) -> 
     let summary = job.with_progress(|progress| progress.summary.clone()).flatten();
     let summary = summary.filter(|summary| summary.last_slot > Slot(0));
     let Some((view, summary)) = shared.handle().log_view().await.zip(summary) else { return Ok(()) };
-    let archive = job.open()?.with_branch((!summary.branches.is_empty()).then_some(BranchId(summary.digest)));
+    let archive = job
+        .open_with(RetryPolicy::Task)?
+        .with_branch((!summary.branches.is_empty()).then_some(BranchId(summary.digest)));
     let (core, me) = (shared.handle().summary().clone(), shared.identity().borrow().member);
     let last = archive.verification().await?;
     job.with_progress(|progress| progress.verification.clone_from(&last));
@@ -172,8 +176,11 @@ async fn verify(job: &Job, archive: &Archive, since: Slot, round: u64) -> Result
     let inspect = async || {
         let manifest = history.borrow().manifest.clone();
         let mut report = synod_archive::verify(archive, since, &mut drop).await?;
-        let mut older =
-            if since > Slot(0) { synod_archive::scrub(&paced, round, &manifest).await? } else { Vec::new() };
+        let mut older = if since > Slot(0) {
+            synod_archive::scrub(&paced, round, job.config.verify_bytes, &manifest).await?
+        } else {
+            Vec::new()
+        };
         older.retain(|failure| !report.failures.contains(failure));
         report.failures.append(&mut older);
         Ok::<_, Error>(report)

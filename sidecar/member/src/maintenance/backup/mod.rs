@@ -15,6 +15,7 @@
 mod config;
 mod control;
 mod fingerprint;
+mod inspections;
 mod ledger_file;
 mod locations;
 mod maintenance;
@@ -29,6 +30,7 @@ mod tier;
 mod upload;
 
 pub use config::{BackupConfig, ConfigSource, WhenBehind};
+pub use inspections::{Inspection, Inspector};
 pub use locations::remembered_locations;
 pub use restore::{RestoreOrder, RestorePhase, RestoreStatus, Restorer};
 pub use sink::DraftSink;

@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{
-    ErasurePolicy, Error, Location, Mode, Order, Readiness, Result, Takeover, TakeoverStatus,
+    ErasurePolicy, Error, Location, Mode, Order, Readiness, Result, RetryPolicy, Takeover, TakeoverStatus,
 };
 use synod_net::runtime::backoff::Backoff;
 use synod_net::runtime::clock;
@@ -22,14 +22,27 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 use tracing::Instrument;
 
-/// Time between two listings of a standby.
+/// Time between two polls of a restore that waits.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The same during a switchover, while neither log accepts appends.
 const SWITCHOVER_POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// How a standby watches a source that has archived something within [`BUSY_PERIOD`], and one that has not. Providers charge for
+/// each listing, and most standbys are idle for most of the time.
+const BUSY_PACE: Pace = Pace { check: POLL_INTERVAL, poll: Duration::from_secs(5) };
+const IDLE_PACE: Pace = Pace { check: Duration::from_secs(5), poll: Duration::from_secs(90) };
+const BUSY_PERIOD: Duration = Duration::from_secs(15);
 /// Longest pause after a failure.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// Pause after a failure that voids what was downloaded, which a retry downloads again.
 const RESTART_PAUSE: Duration = Duration::from_mins(5);
+
+#[derive(Clone, Copy)]
+struct Pace {
+    /// Time between two checks for new slots.
+    check: Duration,
+    /// Longest time between two polls, which also read the heartbeat and the other logs in the directory.
+    poll: Duration,
+}
 
 /// What to restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -180,6 +193,8 @@ struct Attempt {
     takeover: Takeover<DraftSink>,
     /// The origin of its monotonic clock.
     started: Instant,
+    /// When a check last found something new.
+    last_news: Option<Instant>,
 }
 
 impl Inner {
@@ -234,14 +249,18 @@ impl Inner {
                 .unwrap_or_else(RestorePhase::Blocked);
             let is_void = attempt.as_ref().is_none_or(|attempt| !attempt.takeover.can_continue());
             let pause = match &phase {
-                RestorePhase::Blocked(_) if has_downloaded && is_void => RESTART_PAUSE,
-                RestorePhase::Blocked(_) => backoff.next_delay(),
+                RestorePhase::Blocked(_) if has_downloaded && is_void => Some(RESTART_PAUSE),
+                RestorePhase::Blocked(_) => Some(backoff.next_delay()),
                 _ => {
                     backoff.reset();
                     let demotion = self.status.lock().as_ref().and_then(|status| status.takeover.demotion);
                     let is_successor =
                         demotion.is_some_and(|demotion| demotion.successor == order.details.new_cluster);
-                    if is_successor { SWITCHOVER_POLL_INTERVAL } else { POLL_INTERVAL }
+                    match phase {
+                        _ if is_successor => Some(SWITCHOVER_POLL_INTERVAL),
+                        RestorePhase::Following => None,
+                        _ => Some(POLL_INTERVAL),
+                    }
                 }
             };
             self.update(&order, |status| {
@@ -253,10 +272,36 @@ impl Inner {
                     self.order.send_replace(None);
                 }
             });
+            let wait = async {
+                match (pause, attempt.as_mut()) {
+                    (None, Some(attempt)) => self.await_news(&order, attempt).await,
+                    _ => sleep(pause.unwrap_or(POLL_INTERVAL)).await,
+                }
+            };
             tokio::select! {
-                () = sleep(pause) => {}
+                () = wait => {}
                 _ = orders.changed() => {}
             }
+        }
+    }
+
+    /// Returns when a standby that has everything should poll again.
+    async fn await_news(&self, order: &RestoreOrder, attempt: &mut Attempt) {
+        let (polled_at, started) = (Instant::now(), attempt.started);
+        loop {
+            let is_busy = attempt.last_news.is_some_and(|at| at.elapsed() < BUSY_PERIOD);
+            let pace = if is_busy { BUSY_PACE } else { IDLE_PACE };
+            sleep(pace.check).await;
+            if polled_at.elapsed() >= pace.poll || order.location.has_changed(attempt.takeover.repository()) {
+                return;
+            }
+            let checked_at = Instant::now();
+            match attempt.takeover.has_news(&|| started.elapsed()).await {
+                Ok(false) => self.update(order, |status| status.current_at = Some(checked_at)),
+                Ok(true) => return attempt.last_news = Some(checked_at),
+                // The poll reports the failure, if it lasts.
+                Err(_) => return,
+            };
         }
     }
 
@@ -270,12 +315,18 @@ impl Inner {
         if order.details.source == Some(order.details.new_cluster) {
             return Err(Error::config("clusterId", "the restored log needs another id than its source"));
         }
-        let Attempt { takeover, started } = match current {
+        let Attempt { takeover, started, .. } = match current {
             Some(attempt) => attempt,
             None => {
-                let (repository, sink) =
-                    (order.location.open()?, DraftSink::new(&self.data_dir, order.details.new_cluster)?);
-                current.insert(Attempt { takeover: Takeover::new(repository, sink), started: Instant::now() })
+                let (repository, sink) = (
+                    order.location.open_with(RetryPolicy::Task)?,
+                    DraftSink::new(&self.data_dir, order.details.new_cluster)?,
+                );
+                current.insert(Attempt {
+                    takeover: Takeover::new(repository, sink),
+                    started: Instant::now(),
+                    last_news: None,
+                })
             }
         };
         let mut report = |progress| {
@@ -283,13 +334,14 @@ impl Inner {
             self.update(order, |status| status.takeover.progress = progress);
         };
         let config = self.state.config.borrow().clone();
-        let open_backup = || config.as_ref().map(|config| config.location.open()).transpose();
+        let open_backup =
+            || config.as_ref().map(|config| config.location.open_with(RetryPolicy::Task)).transpose();
         takeover.history().keeps_tiering = order.is_tiered;
         takeover.erasures = order.erasures;
         let polled_at = Instant::now();
         let poll = async {
             if order.location.has_changed(takeover.repository()) {
-                takeover.reconnect(order.location.open())?;
+                takeover.reconnect(order.location.open_with(RetryPolicy::Task))?;
             }
             takeover.poll(&order.details, &open_backup, &|| started.elapsed(), &mut report).await
         };

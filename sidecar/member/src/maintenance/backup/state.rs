@@ -8,7 +8,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_archive::{Archive, Error, HistoryFinder, LogView, Position, Summary, Traffic, Verification};
+use synod_archive::{
+    Archive, Error, HistoryFinder, LogView, Position, RetryPolicy, Summary, Traffic, Verification,
+};
 use synod_log::history::{HistoryFile, Range};
 use synod_net::runtime::blocking::run_blocking;
 use synod_paxos::{ClusterId, Index, Slot};
@@ -233,7 +235,16 @@ impl State {
 impl Job {
     /// Reads the credentials and keys, and returns the archive.
     pub(super) fn open(&self) -> Result<Archive, Error> {
-        Ok(self.config.location.open()?.with_traffic(self.state.traffic.clone()).archive(self.cluster))
+        self.open_with(RetryPolicy::Step)
+    }
+
+    pub(super) fn open_with(&self, retries: RetryPolicy) -> Result<Archive, Error> {
+        Ok(self
+            .config
+            .location
+            .open_with(retries)?
+            .with_traffic(self.state.traffic.clone())
+            .archive(self.cluster))
     }
 
     /// Whether the trim hold is that of this job's archive.
