@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 use crate::crd::Reason;
-use crate::members::MemberError;
+use crate::members::{MemberError, format_error_chain};
 use crate::model::names::{ANNOTATION_NAMESPACE, ClusterName};
 use crate::model::rejection::Rejection;
 use crate::tls::TlsError;
@@ -12,7 +12,7 @@ use crate::tls::TlsError;
 #[derive(Debug, Error)]
 pub enum Error {
     /// The API server rejected a request, or did not respond.
-    #[error("{operation}: {source}")]
+    #[error("{operation}: {}", format_error_chain(source))]
     Api {
         /// The operation that failed.
         operation: String,

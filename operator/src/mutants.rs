@@ -126,6 +126,9 @@ pub enum Mutant {
     MovedJobsRunTwice,
     ChangeConfirmationReused,
     FormerDeclarationsForgotten,
+    MemberRemovedBeforeApplication,
+    SecondBudgetIgnored,
+    ClaimsRolledFromTheTop,
 }
 
 impl Mutant {

@@ -18,15 +18,17 @@ spec:
       - key: synod.dev/cluster
         operator: Exists
   podMetricsEndpoints:
-    - port: health
+    # The member's port has the second name if the application has a port with the first.
+    {{- range list "health" "synod-health" }}
+    - port: {{ . }}
       interval: {{ $monitoring.interval }}
       relabelings:
-        # An application may have a port of the same name.
         - sourceLabels: [__meta_kubernetes_pod_container_name]
           regex: synod
           action: keep
         - sourceLabels: [__meta_kubernetes_pod_label_synod_dev_cluster]
           targetLabel: paxoscluster
+    {{- end }}
 ---
 apiVersion: v1
 kind: Service

@@ -38,6 +38,7 @@ async fn member(dir: &std::path::Path) -> (Member, PathBuf) {
         memory_budget: Default::default(),
         readable_level: synod_log::Settings::FORMAT_LEVEL,
         dial_from: None,
+        dev_number: None,
         scrub: synod_member::maintenance::scrub::Options::default(),
     };
     let member = Member::start(config).await.unwrap();

@@ -1407,8 +1407,8 @@ spec:
                 description: |-
                   Pod template with the application's containers. Without it, the sidecar is the only container.
 
-                  Reserved are the container name `synod`, the volumes `synod-*` and `data`, variables `SYNOD_*`, labels
-                  `synod.dev/*`, the TCP ports 7400 to 7403, and the path /run/synod. Edit: reversible.
+                  Reserved are the container name `synod`, the volumes `synod-*`, the variables that the operator sets, labels
+                  `synod.dev/*`, the TCP ports 7400 to 7404, and the path /run/synod. Edit: reversible.
                 nullable: true
                 properties:
                   spec:
@@ -1487,10 +1487,10 @@ spec:
                       rule: '!has(self.containers) || self.containers.all(c, !has(c.name) || c.name != ''synod'')'
                     - message: 'the container name ''synod'' is reserved for the sidecar: rename the init container'
                       rule: '!has(self.initContainers) || self.initContainers.all(c, !has(c.name) || c.name != ''synod'')'
-                    - message: 'the volumes ''data'' and ''synod-*'' are the sidecar''s: remove the mount; the socket is mounted automatically'
-                      rule: '!has(self.containers) || self.containers.all(c, !has(c.volumeMounts) || c.volumeMounts.all(m, !has(m.name) || (m.name != ''data'' && !m.name.startsWith(''synod-''))))'
-                    - message: 'the volume names ''data'' and ''synod-*'' are reserved for the sidecar: rename the volume'
-                      rule: '!has(self.volumes) || self.volumes.all(v, !has(v.name) || (v.name != ''data'' && !v.name.startsWith(''synod-'')))'
+                    - message: 'the volumes ''synod-*'' are the sidecar''s: remove the mount; the socket is mounted automatically'
+                      rule: '!has(self.containers) || self.containers.all(c, !has(c.volumeMounts) || c.volumeMounts.all(m, !has(m.name) || !m.name.startsWith(''synod-'')))'
+                    - message: 'the volume names ''synod-*'' are reserved for the sidecar: rename the volume'
+                      rule: '!has(self.volumes) || self.volumes.all(v, !has(v.name) || !v.name.startsWith(''synod-''))'
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
                 x-kubernetes-validations:
@@ -1553,7 +1553,7 @@ spec:
               volumeClaimTemplates:
                 description: |-
                   PVCs of the application, one of each for every pod, as in a StatefulSet. The operator never deletes one that has a
-                  volume. An edit applies to the PVCs that have none yet. Claims are added or removed only while `replicas` is 0. Edit: reversible.
+                  volume. An edit applies to the PVCs that have none yet. Adding or removing a claim restarts the pods. Edit: reversible.
                 items:
                   properties:
                     metadata:

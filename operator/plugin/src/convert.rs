@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::{Map, Value, json};
 
 use super::kubectl::to_yaml;
-use super::{Format, Kubectl, PluginError};
+use super::{Format, Kubectl, PluginError, dependents};
 use synod_operator::build::template_adjustments;
 use synod_operator::crd::PaxosCluster;
 use synod_operator::model::names::{ClusterName, MAX_MEMBERS};
@@ -40,7 +40,13 @@ impl Convert {
         let to = self.to.as_deref().unwrap_or(name);
         let (object, notes) = to_paxos_cluster(&deployment, to, &self.size).map_err(PluginError::Rejected)?;
         // On standard error, so that they are seen when the output goes to a file or to `kubectl apply`.
-        self.collision_warnings(to).iter().for_each(|warning| eprintln!("warning: {warning}"));
+        for warning in self.collision_warnings(to).into_iter().chain(dependents::warnings(
+            &self.kubectl,
+            &deployment,
+            to,
+        )) {
+            eprintln!("warning: {warning}");
+        }
         let yaml = to_yaml(&object)?;
         let text = || {
             let notes: String = notes.iter().map(|note| format!("# - {note}\n")).collect();

@@ -6,6 +6,7 @@
 mod backup;
 mod change;
 mod convert;
+mod dependents;
 mod entries;
 mod help;
 mod inject;

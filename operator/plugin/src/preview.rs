@@ -189,7 +189,7 @@ impl Effects {
             self.notes.push(note.into());
         }
         if live.spec.volume_claim_templates != next.spec.volume_claim_templates {
-            let note = "the application's bound PVCs stay as they are; adding or removing a claim waits until replicas is 0";
+            let note = "the application's bound PVCs stay as they are; a new claim waits until every member is healthy";
             self.notes.push(note.into());
         }
     }

@@ -23,16 +23,19 @@ const PROBLEMS: [(&str, &str, &str); 9] = [
     ("Contested", "True", "Two operators watch it"),
 ];
 
-/// The reasons of `Ready` that say why there is no log yet.
-const ARCHIVE_REASONS: [Reason; 7] = [
-    Reason::ArchiveExists,
-    Reason::Restoring,
-    Reason::Standby,
-    Reason::StandbyStale,
-    Reason::SourceRunning,
-    Reason::StoreUnavailable,
-    Reason::RestoreBlocked,
+/// The reasons of a pod that does not come up, which a release can cause.
+const POD_FAILURES: [Reason; 6] = [
+    Reason::CrashLooping,
+    Reason::ImagePullFailed,
+    Reason::FailedCreate,
+    Reason::Unschedulable,
+    Reason::MountFailed,
+    Reason::ProgressDeadlineExceeded,
 ];
+
+/// Advice for a rollout that such a pod has stopped.
+const RELEASE_HINT: &str = "the release stops here, and the other pods keep the previous one. If it has changed \
+                            spec.template, apply the previous template again, or a corrected one";
 
 /// Advice for a spec that no operator has reconciled.
 const NO_OPERATOR_HINT: &str = "if that lasts: does one run, and does it watch this namespace? kubectl get pods -A -l \
@@ -73,12 +76,7 @@ fn find_problems(object: &Value, responses: &[Response]) -> Value {
         let Some(condition) = tables::condition(status, kind).filter(|c| c["status"] == bad) else {
             continue;
         };
-        // The general advice for a log that is not bootstrapped is to wait.
-        let cause = tables::condition(status, "Ready").filter(|ready| {
-            condition["reason"] == Reason::NotBootstrapped.as_str()
-                && ARCHIVE_REASONS.iter().any(|reason| ready["reason"] == reason.as_str())
-        });
-        let condition = cause.unwrap_or(condition);
+        let condition = root_cause(status, condition);
         let same = |known: &Value| {
             known["reason"] == condition["reason"] && known["message"] == condition["message"]
         };
@@ -86,7 +84,7 @@ fn find_problems(object: &Value, responses: &[Response]) -> Value {
             let reason = condition["reason"].as_str().unwrap_or_default();
             problems.push(json!({
                 "condition": kind, "effect": effect, "reason": reason, "message": condition["message"],
-                "since": condition["lastTransitionTime"], "help": advice_for(reason),
+                "since": condition["lastTransitionTime"], "help": advice(status, reason),
             }));
         }
     }
@@ -104,6 +102,32 @@ fn find_problems(object: &Value, responses: &[Response]) -> Value {
         "leftoverPVCs": status["leftoverPVCs"], "clusterId": status["clusterId"], "backup": status["backup"],
         "restore": status["restore"], "demotion": status["demotion"], "stateMachines": status["stateMachines"],
     })
+}
+
+/// `Ready`, if it says why a log without a quorum has none. The general advice for such a log would mislead.
+fn root_cause<'a>(status: &'a Value, condition: &'a Value) -> &'a Value {
+    let has = |condition: &Value, reason: Reason| condition["reason"] == reason.as_str();
+    let is_cause = |ready: &&Value| match has(condition, Reason::NotBootstrapped) {
+        true => ready["status"] == "False" || has(ready, Reason::Standby),
+        false => {
+            has(condition, Reason::QuorumLost)
+                && POD_FAILURES
+                    .iter()
+                    .any(|reason| has(ready, *reason) && *reason != Reason::ProgressDeadlineExceeded)
+        }
+    };
+    tables::condition(status, "Ready").filter(is_cause).unwrap_or(condition)
+}
+
+/// The advice for a reason. During a rollout, the release is the likely cause of a pod that fails.
+fn advice(status: &Value, reason: &str) -> Option<String> {
+    let general = advice_for(reason);
+    let is_release =
+        status["operation"]["type"] == "Roll" && POD_FAILURES.iter().any(|known| known.as_str() == reason);
+    match general {
+        Some(general) if is_release => Some(format!("{RELEASE_HINT}. Otherwise: {general}")),
+        general => general,
+    }
 }
 
 /// The page's advice for a reason, without markup; `None` if it has none.
@@ -212,6 +236,26 @@ mod tests {
         assert!(text.starts_with("It accepts no appends for 5 min (QuorumLost):\n  1 of 3 voters"), "{text}");
         assert!(text.contains("What helps: bring their pods back") && !text.contains(']'), "{text}");
         assert!(text.ends_with("shop-1: its node is down\n"), "{text}");
+    }
+
+    #[test]
+    fn the_likely_cause_comes_first() {
+        let explain = |available: &str, ready: &str, operation: &str| {
+            let conditions = json!([
+                { "type": "Ready", "status": "False", "reason": ready, "message": "the cause" },
+                { "type": "Available", "status": if available.is_empty() { "True" } else { "False" }, "reason": available },
+            ]);
+            let status = json!({ "conditions": conditions, "operation": { "type": operation } });
+            explain_status(&json!({ "status": status }), Timestamp::UNIX_EPOCH)
+        };
+        let limited = explain("NotBootstrapped", "FailedCreate", "Bootstrap");
+        assert!(
+            limited.starts_with("It accepts no appends (FailedCreate):\n  the cause")
+                && !limited.contains("dns"),
+            "{limited}"
+        );
+        let released = explain("", "CrashLooping", "Roll");
+        assert!(released.contains("What helps: the release stops here"), "{released}");
     }
 
     #[test]

@@ -15,6 +15,7 @@ pub(crate) mod finalizer;
 mod objects;
 mod pvcs;
 mod reload;
+mod serving;
 mod stateful_set;
 mod steps;
 
@@ -60,6 +61,7 @@ pub async fn execute(
     if plan.blocker.as_ref().is_some_and(Blocker::forbids_writes) {
         return Ok(Outcome::Nothing);
     }
+    serving::update_labels(&mut applier, &observation.observed).await?;
     objects::apply_supporting_objects(&mut applier, plan.size).await?;
     reload::trigger(ctx, desired, &observation.observed).await?;
     if desired.has_orphaned_set && applier.attempt("Adoption", "", adoption::adopt_all(ctx, desired)).await? {

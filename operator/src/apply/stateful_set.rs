@@ -67,7 +67,7 @@ pub(super) async fn write(
         object.value["metadata"]["resourceVersion"] = Value::String(set.resource_version.clone());
     }
     let mut after = None;
-    let taken = if desired.is_invalid(Part::Template) {
+    let taken = if desired.is_invalid(Part::Template) || desired.awaits_claims {
         false
     } else {
         let work = async {

@@ -61,6 +61,10 @@ pub(super) async fn execute_step(
             step_ctx.send(change.via, MemberRequest::AddLearner(change.clone(), pod)).await?;
         }
         Step::Promote(change) => return step_ctx.promote(change).await,
+        Step::DemoteVoter(change) => {
+            step_ctx.send(change.via, MemberRequest::DemoteVoter(change.clone())).await?
+        }
+        Step::StopPod { ordinal, uid } => step_ctx.delete_pod(*ordinal, uid, false).await?,
         Step::RemoveMember(change) => {
             step_ctx.send(change.via, MemberRequest::Remove(change.clone())).await?
         }
@@ -87,9 +91,6 @@ pub(super) async fn execute_step(
             step_ctx.send(*ordinal, MemberRequest::Renew(*member, *left)).await?
         }
         Step::DeletePod { ordinal, uid, force } => step_ctx.delete_pod(*ordinal, uid, *force).await?,
-        Step::Evict { ordinal, uid } if mutant!(RestartBypassesEviction) => {
-            step_ctx.delete_pod(*ordinal, uid, false).await?;
-        }
         Step::Evict { ordinal, uid } => return step_ctx.evict(*ordinal, uid).await,
         Step::DeletePvc { ordinal, uid, version } => step_ctx.delete_pvc(*ordinal, uid, version).await?,
         Step::RetirePvc { ordinal, uid, version, member } => {
@@ -283,6 +284,13 @@ impl StepContext<'_> {
     }
 
     async fn evict(&self, ordinal: u32, uid: &str) -> Result<Outcome, Error> {
+        // Kubernetes evicts no pod that several budgets select. Then no drain can take another voter at the same time either,
+        // which is all that an eviction adds to the plan's own checks.
+        let has_several_budgets = self.observation.observed.has_several_budgets(ordinal);
+        inject!(SecondBudgetIgnored, has_several_budgets = false);
+        if has_several_budgets || mutant!(RestartBypassesEviction) {
+            return self.delete_pod(ordinal, uid, false).await.map(|()| Outcome::Done);
+        }
         let pod = self.desired.name.pod(ordinal);
         // Written by hand: kube's own method names the options differently from the API, so that the
         // UID would be lost.

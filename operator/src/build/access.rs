@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use super::{Kind, Object, content_hash, metadata, selector, tcp_ports};
 use crate::crd::{ExternalService, Issuer, KUBERNETES_ISSUER};
 use crate::model::names::{
-    ClusterName, LABEL_LOG, LABEL_LOG_NAMESPACE, LABEL_MANAGED_BY, LogRef, MANAGED_BY, PORT_CLIENT,
+    ClusterName, LABEL_LOG, LABEL_LOG_NAMESPACE, LABEL_MANAGED_BY, LABEL_SERVING, LogRef, MANAGED_BY,
+    PORT_CLIENT,
 };
 use crate::validate::{AccessRules, Desired};
 
@@ -95,6 +96,11 @@ pub(super) fn external_service(desired: &Desired) -> Option<Object> {
         "metadata": metadata(desired, &name, "external"),
         "spec": { "type": kind, "selector": selector(&desired.name), "ports": [port] },
     });
+    if desired.has_application() {
+        // The readiness of such a pod includes that of its application.
+        value["spec"]["publishNotReadyAddresses"] = true.into();
+        value["spec"]["selector"][LABEL_SERVING] = "true".into();
+    }
     if !source_ranges.is_empty() {
         value["spec"]["loadBalancerSourceRanges"] = json!(source_ranges);
     }

@@ -80,7 +80,9 @@ pub(super) fn egress_rules(desired: &Desired) -> Vec<Value> {
     if desired.archive_locations().any(may_use_identity) {
         // The token services of AWS and Azure.
         ports.insert(443);
-        let link_local = json!([{ "ipBlock": { "cidr": "169.254.0.0/16" } }]);
+        // The second range has the IPv6 addresses of EC2's metadata service and of the agent of EKS Pod Identity.
+        let link_local =
+            json!([{ "ipBlock": { "cidr": "169.254.0.0/16" } }, { "ipBlock": { "cidr": "fd00:ec2::/64" } }]);
         rules.push(json!({ "to": link_local, "ports": tcp_ports(METADATA_PORTS) }));
     }
     rules.extend((!ports.is_empty()).then(|| json!({ "ports": tcp_ports(ports) })));

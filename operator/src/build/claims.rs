@@ -13,13 +13,18 @@ use crate::model::names::{ANNOTATION_APPLIED, ANNOTATION_STORAGE, LABEL_CLUSTER}
 use crate::model::observation::{PvcTemplate, StorageChange};
 use crate::validate::{Desired, Part, parse_quantity};
 
-/// Whether the application's claims have other names in the spec than in the StatefulSet.
-pub(crate) fn is_claim_added_or_removed(desired: &Desired, live: &PvcTemplate) -> bool {
-    let name = |metadata: Option<&Value>| metadata.map(|metadata| metadata["name"].to_string());
-    let live: BTreeSet<_> = live.application.iter().map(|claim| name(claim.get("metadata"))).collect();
-    let wanted: BTreeSet<_> =
-        desired.spec.volume_claim_templates.iter().map(|claim| name(claim.get("metadata"))).collect();
-    live != wanted
+/// The names of claim templates.
+pub(crate) fn names(templates: &[RawObject]) -> BTreeSet<String> {
+    let name = |template: &RawObject| Some(template.get("metadata")?["name"].as_str()?.to_owned());
+    templates.iter().filter_map(name).collect()
+}
+
+/// The names of the application's claims in a StatefulSet.
+pub(crate) fn live_names(live: &PvcTemplate) -> BTreeSet<String> {
+    live.application
+        .iter()
+        .filter_map(|template| Some(template["metadata"]["name"].as_str()?.to_owned()))
+        .collect()
 }
 
 /// `volumeClaimTemplates`: the member's, then the application's. Those of an `existing` StatefulSet are immutable.
@@ -86,6 +91,8 @@ pub(crate) fn are_templates_outdated(desired: &Desired, live: &PvcTemplate) -> b
     };
     live.storage_class != desired.spec.storage.storage_class_name
         || parse_quantity(&live.size) > Some(desired.storage_bytes)
+        // A move to smaller volumes was reverted, perhaps in a class that cannot expand them again.
+        || (desired.has_spare && parse_quantity(&live.size) < Some(desired.storage_bytes))
         || hashes(&live.application) != hashes(&from_spec(desired).application)
 }
 

@@ -9,6 +9,7 @@ mod backup;
 pub(crate) mod claims;
 mod metadata;
 mod pod;
+mod pod_names;
 pub mod proxy;
 mod services;
 mod workload;

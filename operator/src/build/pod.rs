@@ -11,14 +11,14 @@ use serde_json::{Map, Value, json};
 
 use crate::crd::{PodSecurity, PodTemplate, Resources, Socket, Tls, TlsMode, Tracing};
 use crate::model::names::{
-    ANNOTATION_NAMESPACE, CONFIG_VOLUME, CONTAINER, LABEL_CLUSTER, LABEL_ZONE, PORT_ADMIN, PORT_CLIENT,
-    PORT_HEALTH, PORT_LOOPBACK, PORT_PEER, PVC,
+    ANNOTATION_NAMESPACE, CONFIG_VOLUME, CONTAINER, LABEL_CLUSTER, LABEL_SERVING, LABEL_ZONE, PORT_ADMIN,
+    PORT_CLIENT, PORT_HEALTH, PORT_LOOPBACK, PORT_PEER, PVC,
 };
 use crate::validate::{DEFAULT_MEMORY_REQUEST_MIB, Desired};
 
 use super::access::{ACCESS_FILE, API_DIR, API_VOLUME, api_volume};
 use super::backup::{BACKUP_FILE, secret_volumes};
-use super::{labels, selector};
+use super::{labels, pod_names as names, selector};
 
 pub(super) const SOCKET_VOLUME: &str = "synod-socket";
 const TLS_VOLUME: &str = "synod-tls";
@@ -50,12 +50,16 @@ pub(super) struct PodInputs<'a> {
 
 /// The pod template of the StatefulSet.
 pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
-    let user = parts.template.cloned().unwrap_or_default();
+    let mut user = parts.template.cloned().unwrap_or_default();
+    names::rename_data_volume(&mut user);
     let mut metadata = object_or_empty(user.get("metadata"));
     let mut merged = labels(&desired.name, "member");
     merged.extend(to_json_map(&desired.metadata.labels));
     merged.extend(object_or_empty(metadata.get("labels")));
     merged.insert(LABEL_CLUSTER.into(), desired.name.name.clone().into());
+    if desired.has_application() && desired.access.is_some() {
+        merged.insert(LABEL_SERVING.into(), "true".into());
+    }
     metadata.insert("labels".into(), merged.into());
     let mut annotations = to_json_map(&desired.metadata.annotations);
     annotations.extend(object_or_empty(metadata.get("annotations")));
@@ -70,6 +74,7 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
         inject_socket(container, parts.socket);
     }
     let mut sidecar = sidecar_container(desired, parts);
+    names::yield_port_names(&mut sidecar, containers.iter().chain(&init));
     if !containers.is_empty() {
         sidecar["restartPolicy"] = "Always".into();
         init.insert(0, sidecar);
@@ -153,6 +158,13 @@ pub fn template_adjustments(desired: &Desired) -> Vec<String> {
              that group too. The template may name another one"
         ));
     }
+    let volumes = user_field(desired, "volumes").and_then(Value::as_array);
+    if volumes.is_some_and(|volumes| volumes.iter().any(|volume| volume["name"] == PVC)) {
+        adjustments.push(format!(
+            "the volume {PVC} is called {} in the pods, because the member's own volume has that name",
+            names::APPLICATION_DATA_VOLUME
+        ));
+    }
     let (requested, actual) = (requested_grace_period(desired), grace_period(desired));
     if actual != requested {
         adjustments.push(format!(
@@ -193,7 +205,7 @@ fn merge_duplicates(items: &mut Vec<Value>, key: &str) {
 
 /// Marks the socket's volume as safe to evict. Otherwise the cluster autoscaler removes no node that runs a member.
 fn mark_safe_to_evict(mut annotations: Map<String, Value>) -> Map<String, Value> {
-    const KEY: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
+    const KEY: &str = names::SAFE_TO_EVICT_VOLUMES;
     let others = annotations.get(KEY).and_then(Value::as_str).unwrap_or_default();
     let listed: Vec<&str> =
         others.split(',').filter(|name| !name.is_empty()).chain([SOCKET_VOLUME]).collect();

@@ -160,14 +160,14 @@ pub struct PaxosClusterSpec {
 
     /// Pod template with the application's containers. Without it, the sidecar is the only container.
     ///
-    /// Reserved are the container name `synod`, the volumes `synod-*` and `data`, variables `SYNOD_*`, labels
-    /// `synod.dev/*`, the TCP ports 7400 to 7403, and the path /run/synod.
+    /// Reserved are the container name `synod`, the volumes `synod-*`, the variables that the operator sets, labels
+    /// `synod.dev/*`, the TCP ports 7400 to 7404, and the path /run/synod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "raw::template_schema")]
     pub template: Option<PodTemplate>,
 
     /// PVCs of the application, one of each for every pod, as in a StatefulSet. The operator never deletes one that has a
-    /// volume. An edit applies to the PVCs that have none yet. Claims are added or removed only while `replicas` is 0.
+    /// volume. An edit applies to the PVCs that have none yet. Adding or removing a claim restarts the pods.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "raw::claim_templates_schema")]
     pub volume_claim_templates: Vec<RawObject>,

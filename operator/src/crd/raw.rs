@@ -46,7 +46,8 @@ pub(super) fn template_schema(_: &mut SchemaGenerator) -> Schema {
         "nullable": true,
         "description": "A pod template with the application's containers; one without containers only configures the \
                         members' pods. Unset: the sidecar is the pod's only container. Reserved: the container name \
-                        synod, volumes data and synod-*, variables SYNOD_*, labels synod.dev/*, the path /run/synod.",
+                        synod, volumes synod-*, the variables that the operator sets, labels synod.dev/*, the path \
+                        /run/synod.",
         "x-kubernetes-preserve-unknown-fields": true,
         "properties": {
             "spec": {
@@ -73,14 +74,13 @@ pub(super) fn template_schema(_: &mut SchemaGenerator) -> Schema {
                     ),
                     rule(
                         "!has(self.containers) || self.containers.all(c, !has(c.volumeMounts) || c.volumeMounts.all(m, \
-                        !has(m.name) || (m.name != 'data' && !m.name.startsWith('synod-'))))",
-                        "the volumes 'data' and 'synod-*' are the sidecar's: remove the mount; the socket is mounted \
+                        !has(m.name) || !m.name.startsWith('synod-')))",
+                        "the volumes 'synod-*' are the sidecar's: remove the mount; the socket is mounted \
                         automatically",
                     ),
                     rule(
-                        "!has(self.volumes) || self.volumes.all(v, !has(v.name) || (v.name != 'data' && \
-                        !v.name.startsWith('synod-')))",
-                        "the volume names 'data' and 'synod-*' are reserved for the sidecar: rename the volume",
+                        "!has(self.volumes) || self.volumes.all(v, !has(v.name) || !v.name.startsWith('synod-'))",
+                        "the volume names 'synod-*' are reserved for the sidecar: rename the volume",
                     ),
                 ],
             },

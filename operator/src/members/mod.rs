@@ -33,6 +33,7 @@ pub use convert::report;
 pub use jobs::job_declarations;
 pub(crate) use jobs::{permitted_declarations, placeholder_declarations};
 pub use rpc::MemberError;
+pub(crate) use rpc::format_error_chain;
 use rpc::{STATUS_TIMEOUT, rpc_error, with_timeout};
 
 type AdminClient = synod_proto::admin::v1::admin_client::AdminClient<Channel>;
@@ -98,6 +99,8 @@ pub enum MemberRequest {
     AddLearner(Change, String),
     /// Makes a learner a voter.
     Promote(Change),
+    /// Makes a voter a learner.
+    DemoteVoter(Change),
     /// Removes a member.
     Remove(Change),
     /// Changes the replicated settings with an entry in the log, based on `version`.
@@ -323,6 +326,11 @@ async fn list_machines(mut client: AdminClient) -> Result<MemberResponse, Member
     Ok(MemberResponse::Machines(response.map_err(rpc_error("ListMachines"))?.into_inner()))
 }
 
+async fn transfer(mut client: AdminClient, request: TransferLeaderRequest) -> Result<(), MemberError> {
+    let request = with_timeout(request, TRANSFER_TIMEOUT);
+    client.transfer_leader(request).await.map(drop).map_err(rpc_error("TransferLeader"))
+}
+
 async fn renew(
     mut client: AdminClient,
     member: MemberId,
@@ -339,6 +347,7 @@ async fn dispatch(
     member_request: MemberRequest,
 ) -> Result<MemberResponse, MemberError> {
     let (mut client, bytes) = (AdminClient::new(channel.clone()), convert::cluster_id_bytes);
+    let request_for = |change: &_| with_timeout(change_request(change, String::new()), CHANGE_TIMEOUT);
     match member_request {
         MemberRequest::Status => return status(client, target).await,
         MemberRequest::InspectVolume => return inspect_volume(client).await,
@@ -364,12 +373,13 @@ async fn dispatch(
             client.add_learner(request).await.map_err(rpc_error("AddLearner"))?;
         }
         MemberRequest::Promote(change) => {
-            let request = with_timeout(change_request(&change, String::new()), CHANGE_TIMEOUT);
-            client.promote(request).await.map_err(promotion_error)?;
+            client.promote(request_for(&change)).await.map_err(promotion_error)?;
+        }
+        MemberRequest::DemoteVoter(change) => {
+            client.demote_voter(request_for(&change)).await.map_err(rpc_error("DemoteVoter"))?;
         }
         MemberRequest::Remove(change) => {
-            let request = with_timeout(change_request(&change, String::new()), CHANGE_TIMEOUT);
-            client.remove_member(request).await.map_err(rpc_error("RemoveMember"))?;
+            client.remove_member(request_for(&change)).await.map_err(rpc_error("RemoveMember"))?;
         }
         MemberRequest::ChangeSettings { cluster, version, settings } => {
             let request =
@@ -387,9 +397,8 @@ async fn dispatch(
             client.set_tiering(request).await.map_err(rpc_error("SetTiering"))?;
         }
         MemberRequest::Transfer { cluster, to } => {
-            let request = TransferLeaderRequest { cluster_id: bytes(cluster).into(), to: Some(to.0) };
-            let request = with_timeout(request, TRANSFER_TIMEOUT);
-            client.transfer_leader(request).await.map_err(rpc_error("TransferLeader"))?;
+            transfer(client, TransferLeaderRequest { cluster_id: bytes(cluster).into(), to: Some(to.0) })
+                .await?;
         }
         MemberRequest::Renew(member, left) => renew(client, member, left).await?,
         MemberRequest::PlanRecovery { cluster, survivors, undo_erasures } => {
@@ -472,19 +481,4 @@ fn promotion_error(status: tonic::Status) -> MemberError {
         }
         _ => rpc_error("Promote")(status),
     }
-}
-
-/// Formats an error and its causes on one line.
-fn format_error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut next = error.source();
-    while let Some(cause) = next {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text.push_str(": ");
-            text.push_str(&cause_text);
-        }
-        next = cause.source();
-    }
-    text
 }

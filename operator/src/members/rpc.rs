@@ -1,5 +1,6 @@
 //! What the clients of a member's services share: errors and timeouts.
 
+use std::error::Error as _;
 use std::time::Duration;
 
 use thiserror::Error;
@@ -46,5 +47,43 @@ pub(super) fn with_timeout<T>(message: T, timeout: Duration) -> tonic::Request<T
 }
 
 pub(super) fn rpc_error(rpc: &'static str) -> impl Fn(tonic::Status) -> MemberError {
-    move |status| MemberError::Rejected { rpc, code: status.code(), message: status.message().to_owned() }
+    move |status| {
+        // A status that the transport made has its cause as the source, such as the member's refusal of a certificate.
+        let message = match status.source() {
+            Some(cause) => format_error_chain(cause),
+            None => status.message().to_owned(),
+        };
+        MemberError::Rejected { rpc, code: status.code(), message }
+    }
+}
+
+/// Formats an error and its causes on one line.
+pub(crate) fn format_error_chain(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut next = error.source();
+    while let Some(cause) = next {
+        let cause_text = cause.to_string();
+        if !text.contains(&cause_text) {
+            text.push_str(": ");
+            text.push_str(&cause_text);
+        }
+        next = cause.source();
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Debug, Error)]
+    #[error("transport error")]
+    struct Transport(#[source] std::io::Error);
+
+    #[test]
+    fn a_transport_error_keeps_its_cause() {
+        let cause = std::io::Error::other("received fatal alert: UnknownCA");
+        let error = rpc_error("Status")(tonic::Status::from_error(Box::new(Transport(cause))));
+        assert!(error.to_string().ends_with("transport error: received fatal alert: UnknownCA"), "{error}");
+    }
 }

@@ -185,6 +185,8 @@ pub struct BackupProblem {
 impl BackupProblem {
     /// The reason of a problem that may end by itself.
     pub const STORE_UNAVAILABLE: &str = "StoreUnavailable";
+    /// The reason of a listing that has not ended yet.
+    pub const LISTING: &str = "Listing";
     /// The reason of a restore that would discard something, and was not confirmed.
     pub const CONFIRMATION_REQUIRED: &str = "ConfirmationRequired";
 

@@ -26,6 +26,8 @@ pub const LABEL_ZONE: &str = "topology.kubernetes.io/zone";
 /// Label with the value `false` on voters' pods that the disruption budget does not count, because the leader does not
 /// report them as connected and caught up.
 pub const LABEL_COUNTED: &str = "synod.dev/counted";
+/// Label that says whether the member in a pod is ready, whatever the state of the application beside it.
+pub const LABEL_SERVING: &str = "synod.dev/serving";
 /// Label of a PVC that is kept although its member was removed.
 pub const LABEL_RETIRED: &str = "synod.dev/retired";
 /// Annotation of a PVC: the id of the member on its disk.

@@ -109,6 +109,15 @@ pub struct Observed {
     pub nodes: Option<BTreeMap<String, ObservedNode>>,
 }
 
+impl Observed {
+    /// Whether more than one disruption budget selects a pod, so that Kubernetes refuses to evict it.
+    pub(crate) fn has_several_budgets(&self, ordinal: u32) -> bool {
+        let count =
+            |pod: &ObservedPod| pod.other_budgets.len() + usize::from(pod.counted && self.budget.is_some());
+        self.pods.get(&ordinal).is_some_and(|pod| count(pod) > 1)
+    }
+}
+
 /// A write that a step needs: to the pod or the PVC of an ordinal, or to the StatefulSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Write {
@@ -265,6 +274,14 @@ pub struct ObservedPod {
     pub uid: String,
     /// Time at which it was created.
     pub created: Option<Timestamp>,
+    /// Whether it has containers of an application beside the sidecar.
+    pub has_application: bool,
+    /// The names of its volumes that come from claim templates.
+    pub claims: BTreeSet<String>,
+    /// The disruption budgets that select it, apart from the operator's own.
+    pub other_budgets: Vec<String>,
+    /// Its label `synod.dev/serving`.
+    pub serving: Option<String>,
     /// Whether a container has ever run in it.
     pub has_started: bool,
     /// Its address; `None` before it has one.

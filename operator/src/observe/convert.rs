@@ -1,6 +1,6 @@
 //! Converts Kubernetes objects to the observed state, without side effects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
@@ -8,7 +8,8 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
 use crate::model::names::{
     ANNOTATION_CLUSTER, ANNOTATION_DATA_VERSION, ANNOTATION_GENERATION, ANNOTATION_MEMBER,
     ANNOTATION_ROLLOUT_SLOT, ANNOTATION_SIZE, ANNOTATION_TEMPLATE, ANNOTATION_VOLUME, CONTAINER, ClusterName,
-    DATA_VERSION, FALLBACK_PARTITION, LABEL_CLUSTER, LABEL_COUNTED, LABEL_RETIRED, LABEL_ROLE, LABEL_ZONE,
+    DATA_VERSION, FALLBACK_PARTITION, LABEL_CLUSTER, LABEL_COUNTED, LABEL_RETIRED, LABEL_ROLE, LABEL_SERVING,
+    LABEL_ZONE,
 };
 use crate::model::observation::{
     FailureKind, ObservedPod, ObservedPvc, ObservedSet, PodFailure, PvcTemplate,
@@ -93,6 +94,14 @@ fn pod(pod: &Pod) -> ObservedPod {
         role: label(LABEL_ROLE),
         counted: label(LABEL_ROLE).as_deref() == Some("voter")
             && label(LABEL_COUNTED).as_deref() != Some("false"),
+        has_application: pod
+            .spec
+            .iter()
+            .flat_map(|spec| &spec.containers)
+            .any(|container| container.name != CONTAINER),
+        claims: claims(pod),
+        other_budgets: Vec::new(),
+        serving: label(LABEL_SERVING),
         has_started: containers().any(|container| container.container_id.is_some()),
         sidecar_ready: !node_unreachable && own.is_some_and(|container| container.ready),
         sidecar_unready: own.is_some_and(|container| container.started == Some(true) && !container.ready),
@@ -102,6 +111,19 @@ fn pod(pod: &Pod) -> ObservedPod {
         tolerations: pod.spec.as_ref().and_then(|s| s.tolerations.clone()).unwrap_or_default(),
         obstacle: None,
     }
+}
+
+/// A StatefulSet names the PVC of a claim template after the template and the pod.
+fn claims(pod: &Pod) -> BTreeSet<String> {
+    let name = pod.metadata.name.as_deref().unwrap_or_default();
+    let mut claims = BTreeSet::new();
+    for volume in pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten()) {
+        let pvc = volume.persistent_volume_claim.as_ref();
+        if pvc.is_some_and(|pvc| pvc.claim_name == format!("{}-{name}", volume.name)) {
+            claims.insert(volume.name.clone());
+        }
+    }
+    claims
 }
 
 /// Why a pod cannot run: the scheduler's message, or else the first container that cannot run.

@@ -2,6 +2,7 @@
 
 pub(crate) mod autoscalers;
 mod backup;
+mod budgets;
 mod convert;
 mod events;
 pub mod installation;

@@ -38,11 +38,12 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
     let pvcs: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), ns);
     let budgets: Api<PodDisruptionBudget> = Api::namespaced(client, ns);
     let selected = ListParams::default().labels(&name.selector());
-    let (set, pods, pvcs, budget) = tokio::join!(
+    let (set, pods, pvcs, budget, other_budgets) = tokio::join!(
         sets.get_opt(&name.name),
         pods.list(&selected),
         pvcs.list(&selected),
         budgets.get_opt(&name.name),
+        super::budgets::list_others(&budgets),
     );
     let set = set.map_err(Error::api("reading the StatefulSet"))?;
     let mut pods = pods.map_err(Error::api("listing the pods"))?.items;
@@ -71,7 +72,9 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
         })?;
     inherited.tls_id = tls_id.or(inherited.tls_id);
     // Keep only what is used: the objects of many stable clusters would fill the operator's memory.
-    let (observed_set, mut pods) = (own_set.map(convert::stateful_set), convert::pods(name, &pods));
+    let (observed_set, listed) = (own_set.map(convert::stateful_set), pods);
+    let mut pods = convert::pods(name, &listed);
+    super::budgets::add_to_pods(name, &other_budgets?, &listed, &mut pods);
     if desired.spec.leader.is_some() {
         placement::add_zones(ctx, &mut pods).await?;
     }

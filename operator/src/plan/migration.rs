@@ -8,7 +8,7 @@
 //! log never has fewer complete copies than the spec asks for, even if that is one. The other phases add and remove the
 //! spare, because [`crate::validate::Desired::replicas`] includes it. docs: design/operator-rules.md, "Storage migration".
 
-use super::{BlockerKind, Decision, Step, View, scale_down, size};
+use super::{BlockerKind, Decision, Operation, Step, View, departure, size};
 use crate::build::claims;
 use crate::crd::OperationType;
 use crate::model::names::{MAX_MEMBERS, MIN_REDUNDANT_VOTERS};
@@ -35,8 +35,8 @@ enum Fit {
 /// Neither step touches data, so neither needs a log.
 pub(super) fn update_claims(view: &View<'_>) -> Decision {
     let observed = view.observed;
-    let Some(set) = view.staying_set() else { return Decision::Idle };
-    if observed.deleting || view.desired.spec.paused || view.desired.is_invalid(Part::Storage) {
+    let is_held = observed.deleting || view.desired.spec.paused || view.desired.is_invalid(Part::Storage);
+    if is_held || view.staying_set().is_none() {
         return Decision::Idle;
     }
     if has_current_templates(view) {
@@ -53,14 +53,27 @@ pub(super) fn update_claims(view: &View<'_>) -> Decision {
     let is_rolled_out = observed.pods.keys().all(|ordinal| view.is_outdated(*ordinal) == Some(false));
     let is_frozen = observed.awaits_rollout_slot || observed.template_rejected;
     let is_safe = !is_frozen && (is_rolled_out || is_rollout_awaiting_volume(view)) && fit(view) == Fit::Fits;
-    // A hibernated log cannot tell whether it fits a smaller size, which thus waits. A new claim cannot: it needs hibernation.
+    // A hibernated log cannot tell whether it fits a smaller size, which thus waits.
     let is_hibernated = view.size() == 0 && observed.pods.is_empty();
-    let live = set.pvc_template.as_ref();
-    let has_other_claims = live.is_some_and(|live| claims::is_claim_added_or_removed(view.desired, live));
-    if is_safe || (is_hibernated && (has_other_claims || fit(view) == Fit::Fits)) {
+    let is_due = match view.desired.awaits_claims {
+        true => is_hibernated || (fit(view) == Fit::Fits && can_change_claims(view)),
+        false => is_safe || (is_hibernated && fit(view) == Fit::Fits),
+    };
+    if is_due {
         return view.wait_if_rejected(Decision::step(Step::RecreateSet, OperationType::Configure, None));
     }
     Decision::Idle
+}
+
+/// Whether the StatefulSet may get other claims now. While a pod lacks one of them, Kubernetes may create no pod with a higher
+/// ordinal, so a new claim waits until every member works. docs: design/operator-rules.md, "Storage migration".
+fn can_change_claims(view: &View<'_>) -> bool {
+    let wanted = claims::names(&view.desired.spec.volume_claim_templates);
+    let is_added = view.observed.pods.values().any(|pod| !wanted.is_subset(&pod.claims));
+    let works = |ordinal| has_healthy_member(view, ordinal);
+    !is_added
+        || !view.is_bootstrapped()
+        || (view.size() == view.desired.replicas && (0..view.size()).all(works))
 }
 
 /// Whether an unbound PVC may be what holds up a rollout. That of an additional pod does not, if enough voters run.
@@ -78,11 +91,20 @@ fn is_rollout_awaiting_volume(view: &View<'_>) -> bool {
 
 /// Removes the next member with an old volume. The replacement phase then deletes its PVC, and admits its successor.
 pub(super) fn decide(view: &View<'_>) -> Decision {
+    if view.desired.awaits_claims {
+        let why = "spec.volumeClaimTemplates and spec.template are applied when every member is healthy";
+        return Decision::wait(BlockerKind::MembersNotReady, why, OperationType::Configure, None);
+    }
     let wait = |why: String| {
         Decision::wait(BlockerKind::MembersNotReady, format!("storage migration: {why}"), KIND, None)
     };
-    // The leader is last, so that leadership moves only once.
-    let next = view.ordinals_to_migrate().into_iter().min_by_key(|ordinal| view.is_leader_at(*ordinal));
+    let is_departing = |ordinal: u32| {
+        view.members_at(ordinal).into_iter().any(|member| view.is_departing_learner(member, ordinal))
+    };
+    // A departure that has begun is completed first. The leader is last, so that leadership moves only once.
+    let order =
+        |&ordinal: &u32| (!is_departing(ordinal), view.is_leader_at(ordinal), !has_begun(view, ordinal));
+    let next = view.ordinals_to_migrate().into_iter().min_by_key(order);
     let ordinal = match next {
         Some(ordinal) if view.migration_obstacle().is_none() => ordinal,
         _ if view.desired.has_spare => {
@@ -95,7 +117,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
             "it begins when all pods have the newest revision, and the size of the data is known".into(),
         );
     }
-    let is_spare_voting = view.desired.has_spare && view.has_all_voters();
+    let is_spare_voting = view.desired.has_spare && (view.has_all_voters() || is_departing(ordinal));
     inject!(MigrationWithoutSpare, is_spare_voting = true);
     if !is_spare_voting {
         return wait("a spare member is added first".into());
@@ -107,10 +129,36 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
     match view.observed.reports.get(&ordinal) {
         Some(report) if view.is_configured(report.member) => {
-            scale_down::remove(view, report.member, ordinal, KIND)
+            departure::remove(view, report.member, ordinal, KIND)
+        }
+        // Its pod was stopped, so that its application could finish first.
+        None if has_begun(view, ordinal)
+            && let [member] = view.members_at(ordinal)[..] =>
+        {
+            departure::remove(view, member, ordinal, KIND)
         }
         _ => wait(view.not_ready_reason(ordinal)),
     }
+}
+
+fn has_begun(view: &View<'_>, ordinal: u32) -> bool {
+    view.running_operation() == Some(Operation { kind: KIND, ordinal: Some(ordinal) })
+}
+
+/// Continues a departure that has begun. Other phases would wait for its stopped pod to return, and so it would begin again.
+pub(super) fn resume(view: &View<'_>) -> Decision {
+    let Some(running @ Operation { kind: KIND, ordinal: Some(_) }) = view.running_operation() else {
+        return Decision::Idle;
+    };
+    let decision = decide(view);
+    let continues = match &decision {
+        Decision::Do(_, operation) => *operation == running,
+        Decision::Wait(blocker, operation) => {
+            blocker.kind == BlockerKind::PodsStopping && *operation == Some(running)
+        }
+        Decision::Idle => false,
+    };
+    if continues { decision } else { Decision::Idle }
 }
 
 /// Why the pod at `ordinal` cannot yet stand in for the one at `leaving`.
@@ -120,7 +168,8 @@ fn why_not_a_substitute(view: &View<'_>, ordinal: u32, leaving: u32) -> Option<S
     if !has_healthy_member(view, ordinal) || !is_settled {
         return Some(view.not_ready_reason(ordinal));
     }
-    if view.has_files_of(ordinal, leaving) != Some(true) {
+    // A member whose pod was stopped reports nothing. Its files were compared before its departure began.
+    if !view.has_files_of(ordinal, leaving).unwrap_or_else(|| has_begun(view, leaving)) {
         let pod = view.desired.name.pod(ordinal);
         return Some(format!("{pod} has yet to report all history files and checkpoints"));
     }

@@ -32,6 +32,7 @@ mod blocker;
 mod bootstrap;
 mod cause;
 pub mod changes;
+mod departure;
 mod empty_disks;
 mod fallback;
 mod leadership;
@@ -128,7 +129,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let view = View::new(desired, observed);
     let decision = decide(&view);
     let leaving = match &decision {
-        Decision::Do(Step::RemoveMember(change), _) => Some(change.member),
+        Decision::Do(Step::RemoveMember(change) | Step::DemoteVoter(change), _) => Some(change.member),
         _ => None,
     };
     let rolling = matches!(&decision, Decision::Do(Step::Evict { .. }, _));
@@ -210,8 +211,9 @@ fn decide(view: &View<'_>) -> Decision {
 /// Evaluates the phases that change a working log.
 fn decide_with_leader(view: &View<'_>) -> Decision {
     debug_assert!(view.leader.is_some(), "without a leader, the quorum blocker has decided");
-    let phases: [fn(&View<'_>) -> Decision; 11] = [
+    let phases: [fn(&View<'_>) -> Decision; 12] = [
         replace::restore_voters,
+        migration::resume,
         replace::resume,
         replace::begin,
         leadership::decide,

@@ -37,12 +37,19 @@ impl View<'_> {
     }
 
     fn explain_all_unreachable(&self) -> String {
-        let example = match self.observed.unreachable.iter().next() {
+        // A member's TLS alert may be lost when it closes the connection, so the error of another member may say more.
+        let is_about_tls = |why: &str| why.contains("alert") || why.contains("certificate");
+        let telling = self.observed.unreachable.iter().min_by_key(|(_, why)| !is_about_tls(why));
+        let cause = match telling {
+            Some((_, why)) if is_about_tls(why) => " because a certificate is rejected",
+            _ => "",
+        };
+        let example = match telling {
             Some((ordinal, why)) => format!(" ({}: {why})", self.desired.name.pod(*ordinal)),
             None => String::new(),
         };
         format!(
-            "the operator reaches no member, but their kubelets report them as ready: appends probably continue{example}"
+            "the operator reaches no member{cause}, but their kubelets report them as ready: appends probably continue{example}"
         )
     }
 

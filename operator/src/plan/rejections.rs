@@ -9,7 +9,9 @@ impl Step {
     /// The write to the API server that this step consists of, if it is one.
     pub(crate) fn write(&self) -> Option<Write> {
         match self {
-            Step::DeletePod { ordinal, .. } | Step::Evict { ordinal, .. } => Some(Write::Stop(*ordinal)),
+            Step::DeletePod { ordinal, .. } | Step::Evict { ordinal, .. } | Step::StopPod { ordinal, .. } => {
+                Some(Write::Stop(*ordinal))
+            }
             Step::DeletePvc { ordinal, .. } | Step::RetirePvc { ordinal, .. } => Some(Write::Pvc(*ordinal)),
             Step::SetFallback { .. } => Some(Write::Fallback),
             Step::DeleteUnboundPvc(pvc) => Some(Write::Pvc(pvc.ordinal)),
@@ -55,7 +57,7 @@ impl View<'_> {
             && observed.pods.get(&ordinal).is_some_and(|pod| pod.counted && pod.ready);
         counts
             && observed.budget_rejected
-            && matches!(step, Step::RemoveMember(change) if change.ordinal == ordinal)
+            && matches!(step, Step::RemoveMember(change) | Step::DemoteVoter(change) if change.ordinal == ordinal)
     }
 
     /// Whether a step is safe only once the PVC of an ordinal is up to date. While a pod is unreachable, the annotations on
@@ -68,7 +70,10 @@ impl View<'_> {
             | Step::Restore(_) => true,
             // Hibernation keeps every disk.
             Step::Scale { from, to } => *to > 0 && (*to..*from).contains(&pvc),
-            Step::AddLearner(change) | Step::Promote(change) | Step::RemoveMember(change) => {
+            Step::AddLearner(change)
+            | Step::Promote(change)
+            | Step::DemoteVoter(change)
+            | Step::RemoveMember(change) => {
                 let annotated = self.observed.pvcs.get(&pvc).and_then(|claim| claim.member);
                 change.ordinal == pvc || annotated == Some(change.member)
             }
@@ -76,6 +81,7 @@ impl View<'_> {
             | Step::Renew { ordinal, .. }
             | Step::DeletePod { ordinal, .. }
             | Step::Evict { ordinal, .. }
+            | Step::StopPod { ordinal, .. }
             | Step::DeletePvc { ordinal, .. }
             | Step::RetirePvc { ordinal, .. } => *ordinal == pvc,
             Step::DeleteUnboundPvc(unbound) => unbound.ordinal == pvc,

@@ -1,5 +1,5 @@
 //! Phase 8: members whose disks are lost, empty or rolled back are removed from the configuration, and their ordinals start
-//! again with new ids. The removal acts as the fence: a PVC or a pod is deleted only afterwards.
+//! again with new ids. The removal acts as the fence: the PVC of a voter is deleted, or a pod force-deleted, only afterwards.
 //! docs: design/operator-rules.md, rule 8.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use crate::crd::{OperationType, ReplacePolicy};
 use crate::model::names::MemberId;
 use crate::model::observation::{FailureKind, MemberState, ObservedPvc};
 
-use super::{BlockerKind, Decision, Operation, Step, View, scale_down, scale_up};
+use super::{BlockerKind, Decision, Operation, Step, View, departure, scale_down, scale_up};
 
 const KIND: OperationType = OperationType::Replace;
 
@@ -87,7 +87,12 @@ fn scale_down_for_capacity(view: &View<'_>) -> Option<Decision> {
     remaining.retain(|member| !leaving.contains(member));
     let has_enough_voters = view.count_healthy(&remaining) >= view.desired.voters() as usize;
     match scale_down::decide(view) {
-        Decision::Do(Step::RemoveMember(_) | Step::TransferLeader { .. }, _) if !has_enough_voters => None,
+        Decision::Do(step, _)
+            if !has_enough_voters
+                && (matches!(step, Step::RemoveMember(_)) || view.can_reduce_healthy_voters(&step)) =>
+        {
+            None
+        }
         Decision::Do(step, _) => Some(Decision::Do(step, view.running_operation()?)),
         _ => None,
     }
@@ -127,7 +132,7 @@ fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Deci
     if is_needed && view.size() < view.desired.replicas {
         return Decision::Idle;
     }
-    scale_down::remove(view, member, ordinal, KIND)
+    departure::remove(view, member, ordinal, KIND)
 }
 
 /// Cleans up after a removed member: deletes its PVC, then its pod, both by UID. If the member is reachable and its disk
@@ -227,7 +232,7 @@ fn lost_members(view: &View<'_>) -> Vec<(Cause, MemberId, u32)> {
 fn loss_cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
     if is_loss_reported(view, member, ordinal)
         || is_stranded_past_timeout(view, member, ordinal)
-        || is_voter_without_volume(view, member, ordinal)
+        || is_without_volume(view, member, ordinal)
     {
         return Some(Cause::Gone);
     }
@@ -257,8 +262,8 @@ fn is_loss_reported(view: &View<'_>, member: MemberId, ordinal: u32) -> bool {
     (is_unused || view.is_configured(report.member)) && has_no_possible_pod(view, member)
 }
 
-/// Whether a voter's PVC is gone, so that the voter should be replaced without waiting for a new volume, which may never come.
-fn is_voter_without_volume(view: &View<'_>, member: MemberId, ordinal: u32) -> bool {
+/// Whether a member's PVC is gone, so that the member should be replaced without waiting for a new volume, which may never come.
+fn is_without_volume(view: &View<'_>, member: MemberId, ordinal: u32) -> bool {
     let pvcs = &view.observed.pvcs;
     let may_have_volume = pvcs.get(&ordinal).is_some_and(|pvc| pvc.volume.is_some() || pvc.member.is_some());
     if ordinal >= view.size() || may_have_volume {
@@ -269,7 +274,7 @@ fn is_voter_without_volume(view: &View<'_>, member: MemberId, ordinal: u32) -> b
         return false;
     }
     // Removing a voter helps only if a learner takes its vote.
-    view.is_voter(member) && spare_learners(view).next().is_some()
+    !view.is_voter(member) || spare_learners(view).next().is_some()
 }
 
 /// Whether no pod can run the member: none reports its id, and no unreachable pod can have its disk.

@@ -136,11 +136,17 @@ fn is_switching_over(view: &View<'_>) -> bool {
     demotion.as_ref().is_some_and(|demotion| demotion.successor == order.new_cluster_id)
 }
 
+/// Waits for the listing of a large archive. That has no operation, and so no deadline.
+fn await_listing(at: &ArchiveLocation, progress: &BackupProblem) -> Decision {
+    Decision::Wait(Blocker::new(BlockerKind::Restoring, format!("{at}: {}", progress.message)), None)
+}
+
 /// Waits until it is known whether an earlier log of this name has an archive.
 fn await_own_listing(view: &View<'_>) -> Option<Decision> {
     let own = view.competing_directory()?;
     match &view.observed.archives.own {
         None => Some(wait(view, BlockerKind::PodsStarting, format!("{own} is not listed yet"))),
+        Some(Err(problem)) if problem.reason == BackupProblem::LISTING => Some(await_listing(own, problem)),
         Some(Err(problem)) => {
             inject!(ListErrorMeansNoArchive, return None);
             let why = format!(
@@ -229,6 +235,7 @@ fn begin(view: &View<'_>, source: &RestoreSource, member: MemberId) -> Decision 
     let (at, earlier) = (&source.location, view.observed.status.restore.as_ref());
     let archives = match &view.observed.archives.source {
         Some(Ok(archives)) => archives,
+        Some(Err(problem)) if problem.reason == BackupProblem::LISTING => return await_listing(at, problem),
         Some(Err(problem)) => {
             return blocked(view, problem, format!("cannot list {at}: {}", describe(view, problem)));
         }

@@ -17,6 +17,7 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     // current one. docs: design/operator.md, "Rollouts".
     let is_frozen = view.observed.awaits_rollout_slot
         || view.observed.template_rejected
+        || view.desired.awaits_claims
         || view.desired.is_invalid(Part::Template);
     inject!(ManualTemplateRolledOut, is_frozen = false);
     if is_frozen {
@@ -30,6 +31,9 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         return Decision::Idle;
     }
     if let Some(decision) = scale_up_first(view) {
+        return decision;
+    }
+    if let Some(decision) = restart_for_claim(view) {
         return decision;
     }
     let (blocked, restartable): (Vec<_>, Vec<_>) =
@@ -74,11 +78,26 @@ fn pods_to_restart<'a>(view: &View<'a>) -> Option<Vec<(u32, &'a ObservedPod)>> {
         if pod.deleting && !view.has_voter_at(ordinal) {
             continue;
         }
-        if view.is_outdated(ordinal)? || view.resize_needs_restart(ordinal) {
+        if view.is_outdated(ordinal)? || view.needs_restart(ordinal) {
             pods.push((ordinal, pod));
         }
     }
     Some(pods)
+}
+
+/// Restarts the pods that lack a new claim from the lowest ordinal up, because each keeps Kubernetes from creating those above it.
+fn restart_for_claim(view: &View<'_>) -> Option<Decision> {
+    let ordinal = view.first_pod_without_claim()?;
+    inject!(ClaimsRolledFromTheTop, return None);
+    let pod = view.observed.pods.get(&ordinal)?;
+    if let Some(obstacle) = pod.obstacle.as_ref().filter(|_| would_lose_its_node(pod)) {
+        return Some(wait_for_node(view, ordinal, obstacle));
+    }
+    // A higher pod that is missing returns only after this restart, so there is nothing to wait for.
+    let blocks_creation =
+        view.is_pod_creation_failing() && (0..ordinal).all(|lower| view.staying_pod(lower).is_some());
+    let waiting = if blocks_creation { None } else { wait_for_other_pods(view, None) };
+    Some(waiting.unwrap_or_else(|| restart(view, ordinal, pod)))
 }
 
 /// With one or two voters, appends stop during a restart. So a pending scale-up comes first, unless it is stuck.

@@ -1,14 +1,14 @@
 //! Phase 9: removes members beyond the desired number, highest ordinal first, then their pods and disks.
 //!
-//! Transfer leadership -> RemoveMember -> retired -> StatefulSet - 1 -> the pod is gone -> delete its PVC by UID, or label
+//! The member and its pod leave (`departure`) -> the member is retired, and the pod is gone -> delete its PVC by UID, or label
 //! it under `whenScaled: Retain`. docs: design/operator-rules.md, rule 7.
 
 use crate::crd::{OperationType, WhenScaled};
-use crate::model::names::{MIN_REDUNDANT_VOTERS, MemberId};
+use crate::model::names::MIN_REDUNDANT_VOTERS;
 use crate::model::observation::Write;
 use crate::validate::Desired;
 
-use super::{BlockerKind, Change, Decision, Step, View, majority, operation_id};
+use super::{BlockerKind, Decision, Step, View, departure};
 
 /// Seconds after its grace period within which a pod should terminate. After that, its node is assumed to be unreachable.
 const TERMINATION_SLACK_SECONDS: i64 = 60;
@@ -38,42 +38,39 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         other => return other,
     }
     let size = view.size();
+    for member in view.configured_members() {
+        if let Some(&ordinal) = view.member_ordinals.get(&member)
+            && ordinal >= size
+        {
+            return departure::remove(view, member, ordinal, OperationType::Shrink);
+        }
+    }
     if size <= view.desired.replicas {
-        return remove_excess_voter(view);
+        return demote_excess_voter(view);
     }
     // A StatefulSet can lose only its highest ordinal.
     let ordinal = size - 1;
     let remove_pod = Decision::step(Step::Scale { from: size, to: ordinal }, OperationType::Shrink, ordinal);
-    // The member leaves first. A voter without a pod would count against the quorum.
+    // A voter without a pod would count against the quorum.
     if let Some(member) = view.members_at(ordinal).first() {
         inject!(ScaledDownBeforeRemoval, return remove_pod);
-        return remove(view, *member, ordinal, OperationType::Shrink);
+        return departure::remove(view, *member, ordinal, OperationType::Shrink);
     }
     inject!(UnidentifiedDiskScaledDown, return remove_pod);
     wait_for_missing_member(view, ordinal).unwrap_or(remove_pod)
 }
 
-/// Removes a voter beyond `maxVoters`, which then rejoins as a learner. A learner gets such a vote during a storage migration.
-fn remove_excess_voter(view: &View<'_>) -> Decision {
+/// Makes a voter beyond `maxVoters` a learner. A learner gets such a vote during a storage migration.
+fn demote_excess_voter(view: &View<'_>) -> Decision {
     let voters = view.voters();
     let has_excess = voters.len() > view.desired.max_voters as usize;
     if !has_excess || view.count_healthy(&voters) < voters.len() {
         return Decision::Idle;
     }
     match view.observed.reports.iter().rfind(|(_, report)| voters.contains(&report.member) && !report.leads) {
-        Some((ordinal, report)) => remove(view, report.member, *ordinal, OperationType::Replace),
+        Some((ordinal, report)) => departure::take_vote(view, report.member, *ordinal),
         None => Decision::Idle,
     }
-}
-
-/// Whether a quorum of the other voters has the files of the member at `leaving`, as far as they report it. The log itself
-/// waits for history files before it retires a member, but not for checkpoints.
-fn has_quorum_with_files(view: &View<'_>, member: MemberId, leaving: u32) -> bool {
-    let mut rest = view.voters();
-    rest.remove(&member);
-    let ordinals = rest.iter().filter_map(|voter| view.member_ordinals.get(voter));
-    let lacking = ordinals.filter(|ordinal| view.has_files_of(**ordinal, leaving) == Some(false)).count();
-    rest.len() - lacking >= majority(rest.len())
 }
 
 /// Waits if this pod and a configured member are both unreachable, because the member's disk may be this pod's.
@@ -83,48 +80,6 @@ fn wait_for_missing_member(view: &View<'_>, ordinal: u32) -> Option<Decision> {
     let why =
         format!("{pod} is unreachable, and may have the disk of member {member}, which is also unreachable");
     Some(Decision::wait(BlockerKind::MembersNotReady, why, OperationType::Shrink, ordinal))
-}
-
-/// Removes a member, after transferring leadership away from it, and never if that would cost the quorum.
-pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: OperationType) -> Decision {
-    let pod = view.desired.name.pod(ordinal);
-    let (Some((via, leader)), Some(cluster), Some(config)) = (view.leader, view.cluster, view.config) else {
-        return Decision::wait(BlockerKind::NoLeader, "a leader is being elected", kind, ordinal);
-    };
-    debug_assert!(view.is_configured(member), "only a configured member can be removed");
-    if view.is_voter(member) && !view.has_quorum_without(member) {
-        let hint = match config.voters().count() {
-            3.. => "",
-            // More voters are requested already.
-            _ if view.desired.voters() >= 3 => "",
-            _ if view.desired.max_voters < 3 => ": raise spec.maxVoters and spec.replicas",
-            _ => ": raise spec.replicas",
-        };
-        let why = format!("without {pod} the remaining voters would have no live quorum{hint}");
-        return Decision::wait(BlockerKind::QuorumAtRisk, why, kind, ordinal);
-    }
-    if view.is_healthy(member) && !has_quorum_with_files(view, member, ordinal) {
-        let why = format!("the other voters are fetching history files or checkpoints that {pod} has");
-        return Decision::wait(BlockerKind::CatchingUp, why, kind, ordinal);
-    }
-    let needs_transfer = leader.member == member;
-    inject!(LeaderRemovedWithoutTransfer, needs_transfer = false);
-    if needs_transfer {
-        return match view.next_leader(ordinal) {
-            Some((to, member)) => {
-                Decision::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal)
-            }
-            None => Decision::wait(
-                BlockerKind::NoSuccessor,
-                format!("{pod} leads and no other voter has caught up"),
-                kind,
-                ordinal,
-            ),
-        };
-    }
-    let operation = operation_id(cluster, config.version, "remove", member);
-    let change = Change { via, cluster, version: config.version, operation, member, ordinal };
-    Decision::step(Step::RemoveMember(change), kind, ordinal)
 }
 
 /// Cleans up PVCs beyond the StatefulSet's size whose pods are gone and whose members are removed.

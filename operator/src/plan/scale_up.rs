@@ -66,7 +66,7 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
         ordinal,
     };
     if let Some(member) = config.get(report.member) {
-        if member.voter || !needs_another_voter(view) {
+        if member.voter || !needs_another_voter(view) || view.is_departing_learner(report.member, ordinal) {
             return Decision::Idle;
         }
         if !view.is_caught_up(report.member) {

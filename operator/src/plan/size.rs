@@ -123,10 +123,12 @@ fn is_standby_on_used_disks(view: &View<'_>) -> bool {
         && view.observed.pvcs.iter().any(has_log)
 }
 
-/// 1 + the highest ordinal that hosts a configured member; 0 if no member responds. docs: design/operator-rules.md, rule 4.
+/// 1 + the highest ordinal that hosts a configured member which needs a pod; 0 if no member responds. docs: design/operator-rules.md, rule 4.
 pub(super) fn floor(view: &View<'_>) -> u32 {
-    let ordinals = view.configured_members().filter_map(|member| view.member_ordinals.get(&member));
-    ordinals.max().map_or(0, |highest| highest + 1)
+    let ordinal_of = |member| {
+        view.member_ordinals.get(&member).filter(|ordinal| !view.has_left_with_pod(member, **ordinal))
+    };
+    view.configured_members().filter_map(ordinal_of).max().map_or(0, |highest| highest + 1)
 }
 
 /// The size needed to search for missing voters; 0 if there is no need to. If all pods are reachable and still hold no

@@ -164,6 +164,8 @@ pub enum Step {
     AddLearner(Change),
     /// Makes a learner a voter.
     Promote(Change),
+    /// Makes a voter a learner.
+    DemoteVoter(Change),
     /// Removes a member.
     RemoveMember(Change),
     /// Changes the log's settings.
@@ -237,6 +239,13 @@ pub enum Step {
         /// Whether to skip the grace period. Only if its member is already removed.
         force: bool,
     },
+    /// Deletes the pod of a member that is about to be removed, so that its application shuts down first.
+    StopPod {
+        /// Its ordinal.
+        ordinal: u32,
+        /// Its UID.
+        uid: String,
+    },
     /// Restarts a healthy pod, if the budget allows it.
     Evict {
         /// Its ordinal.
@@ -244,7 +253,7 @@ pub enum Step {
         /// Its UID.
         uid: String,
     },
-    /// Deletes the PVC of a removed member.
+    /// Deletes the PVC of a member that is removed, or that has no vote and is about to be.
     #[strum(serialize = "DeleteClaim")]
     DeletePvc {
         /// Its ordinal.
@@ -346,16 +355,14 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
             format!("initializes {} with the list of bootstrap members", pods.join(", "))
         }
         Step::ConfirmBootstrap => "the bootstrap members have elected a leader".into(),
-        Step::SyncMetadata { labels, identities, budget } => {
-            let (labels, identities) = (labels.len(), identities.len());
-            let budget = if *budget { ", and writes the disruption budget" } else { "" };
-            format!("labels {labels} pods with their roles and annotates {identities} PVCs{budget}")
-        }
+        Step::SyncMetadata { labels, identities, budget } => describe_metadata(labels, identities, *budget),
         Step::SetFallback { enabled: true } => "has lost pods return with the last good revision".into(),
         Step::SetFallback { enabled: false } => "has the next pod start with the newest revision".into(),
         Step::Join { ordinal, .. } => format!("has {} join the log", pod(ordinal)),
         Step::AddLearner(c) => format!("adds {} as a learner (member {})", pod(&c.ordinal), c.member),
         Step::Promote(c) => format!("promotes {} to a voter (member {})", pod(&c.ordinal), c.member),
+        Step::DemoteVoter(c) => format!("makes {} a learner (member {})", pod(&c.ordinal), c.member),
+        Step::StopPod { ordinal, .. } => format!("stops {}, whose member is replaced", pod(ordinal)),
         Step::RemoveMember(c) => format!("removes {} (member {})", pod(&c.ordinal), c.member),
 
         Step::ChangeSettings { version, settings, .. } => {
@@ -394,6 +401,15 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
             format!("retains PVC {} of removed member {member}", desired.name.pvc(*ordinal))
         }
     }
+}
+
+fn describe_metadata(labels: &[RoleLabel], identities: &[PvcIdentity], budget: bool) -> String {
+    let parts = [
+        (!labels.is_empty()).then_some("the pods' role labels"),
+        (!identities.is_empty()).then_some("the PVCs' annotations"),
+        budget.then_some("the disruption budget"),
+    ];
+    format!("updates {}", Vec::from_iter(parts.into_iter().flatten()).join(" and "))
 }
 
 fn describe_restore(RestoreRequest { location, until, mode, .. }: &RestoreRequest) -> String {

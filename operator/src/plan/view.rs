@@ -9,6 +9,7 @@ use std::str::FromStr;
 
 use k8s_openapi::jiff::Timestamp;
 
+use crate::build::claims;
 use crate::crd::OperationType;
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{
@@ -123,7 +124,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether a pod cannot be created. Events do not show that reliably: Kubernetes drops them when an object has many.
-    pub(super) fn is_pod_creation_failing(&self) -> bool {
+    pub(crate) fn is_pod_creation_failing(&self) -> bool {
         self.observed.missing_pod_seconds >= POD_CREATION_SECONDS
     }
 
@@ -480,16 +481,34 @@ impl<'a> View<'a> {
         Some(pod.revision != set.update_revision)
     }
 
-    /// Whether a pod must restart, for a new revision or for its file system to grow.
+    /// Whether a pod must restart, for a new revision, for a new claim or for its file system to grow.
     pub(crate) fn needs_restart(&self, ordinal: u32) -> bool {
-        self.is_outdated(ordinal) == Some(true) || self.resize_needs_restart(ordinal)
+        self.is_outdated(ordinal) == Some(true)
+            || self.resize_needs_restart(ordinal)
+            || self.lacks_claim(ordinal)
+    }
+
+    /// Whether the pod at an ordinal was created before the StatefulSet had one of its claims.
+    fn lacks_claim(&self, ordinal: u32) -> bool {
+        let live = self.observed.set.as_ref().and_then(|set| set.pvc_template.as_ref());
+        live.zip(self.staying_pod(ordinal))
+            .is_some_and(|(live, pod)| !claims::live_names(live).is_subset(&pod.claims))
+    }
+
+    /// The lowest ordinal whose pod lacks a claim.
+    pub(super) fn first_pod_without_claim(&self) -> Option<u32> {
+        (0..self.size()).find(|ordinal| self.lacks_claim(*ordinal))
     }
 
     /// Whether the step may cost a healthy voter. Removing a learner, or a voter that is down, does not.
     pub(super) fn can_reduce_healthy_voters(&self, step: &Step) -> bool {
         match step {
-            Step::RemoveMember(change) => self.is_live_voter(change.member),
-            Step::Evict { ordinal, .. } | Step::DeletePod { ordinal, .. } => {
+            Step::RemoveMember(change) | Step::DemoteVoter(change) => self.is_live_voter(change.member),
+            Step::Scale { from, to } if to >= from => false,
+            Step::Scale { to: ordinal, .. }
+            | Step::Evict { ordinal, .. }
+            | Step::DeletePod { ordinal, .. }
+            | Step::StopPod { ordinal, .. } => {
                 self.members_at(*ordinal).into_iter().any(|member| self.is_live_voter(member))
             }
             Step::TransferLeader { .. } | Step::TakeLeadership { .. } | Step::ReturnLeadership { .. } => true,
@@ -521,6 +540,12 @@ pub(super) fn unreachable_reason(view: &View<'_>, ordinal: u32) -> String {
         return format!("{pod}: {cause}");
     }
     match (view.observed.pods.get(&ordinal), view.observed.unreachable.get(&ordinal)) {
+        (None, _) if let Some(old) = view.first_pod_without_claim().filter(|old| *old < ordinal) => {
+            let old = view.desired.name.pod(old);
+            format!(
+                "{pod} may not be created until {old} has the new claim: if this lasts, delete {old}, or remove the claim"
+            )
+        }
         (None, _) if view.is_pod_creation_failing() => {
             format!(
                 "{pod} is not being created; see `kubectl describe statefulset {}`",

@@ -8,6 +8,7 @@ mod outage;
 mod replication;
 mod unplanned;
 mod voters;
+mod waking;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
@@ -88,6 +89,7 @@ pub(super) fn set_all(
         (ConditionType::Degraded, degraded_condition(view)),
         (ConditionType::Bootstrapped, bootstrapped::condition(status)),
     ];
+    waking::override_conditions(view, &mut all);
     outage::override_conditions(view, plan, &mut all);
     demotion::override_conditions(&view.desired.name.name, status.demotion.as_ref(), &mut all);
     let generation = view.observed.generation;

@@ -165,7 +165,9 @@ fn operation_status(
     };
     let previous = observed.status.operation.as_ref().filter(|p| p.kind == kind && p.member == member);
     let id = match &plan.step {
-        Some(Step::AddLearner(c) | Step::Promote(c) | Step::RemoveMember(c)) => c.operation.to_string(),
+        Some(Step::AddLearner(c) | Step::Promote(c) | Step::DemoteVoter(c) | Step::RemoveMember(c)) => {
+            c.operation.to_string()
+        }
         _ => previous.map_or_else(|| observed.fresh_id.to_string(), |p| p.id.clone()),
     };
     let started_at = previous.map_or(Time(truncate_to_seconds(observed.now)), |p| p.started_at.clone());

@@ -86,6 +86,8 @@ pub struct Desired {
     pub pvc_metadata: CustomMetadata,
     /// Whether the StatefulSet is an orphan from this namespace. If so, orphans that record no namespace are adopted too.
     pub has_orphaned_set: bool,
+    /// Whether the spec adds or removes a claim of the application, so that its pod template is only for the next StatefulSet.
+    pub awaits_claims: bool,
     /// Whether the PaxosCluster and its objects were read by an earlier reconcile. A broken watch would not have reported
     /// a change since then, so a write that is due needs fresh reads first. docs: design/operator.md, "Idle clusters".
     pub is_cached: bool,
@@ -278,14 +280,8 @@ pub enum Invalid {
 /// # Errors
 /// If no part of the spec can be executed; says what to do about it.
 pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Desired, Invalid> {
-    let meta = &cluster.metadata;
     let mut spec = cluster.spec.clone();
-    let name = ClusterName::new(
-        meta.namespace.as_deref().ok_or(Invalid::NoMetadata("namespace"))?,
-        meta.name.as_deref().ok_or(Invalid::NoMetadata("name"))?,
-        meta.uid.as_deref().ok_or(Invalid::NoMetadata("uid"))?,
-        domain,
-    );
+    let name = cluster_name(cluster, domain)?;
     let replicas = check_range("replicas", spec.replicas.into(), 0, 15)?;
     let max_voters = check_range("maxVoters", spec.max_voters.into(), 1, 15)?;
     let mut errors = Vec::new();
@@ -343,11 +339,22 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         pvc_metadata,
         default_pull_secrets: Vec::new(),
         has_orphaned_set: false,
+        awaits_claims: false,
         is_cached: false,
         errors,
         name,
         spec,
     })
+}
+
+fn cluster_name(cluster: &PaxosCluster, domain: &str) -> Result<ClusterName, Invalid> {
+    let meta = &cluster.metadata;
+    Ok(ClusterName::new(
+        meta.namespace.as_deref().ok_or(Invalid::NoMetadata("namespace"))?,
+        meta.name.as_deref().ok_or(Invalid::NoMetadata("name"))?,
+        meta.uid.as_deref().ok_or(Invalid::NoMetadata("uid"))?,
+        domain,
+    ))
 }
 
 fn check_template(spec: &PaxosClusterSpec, name: &ClusterName) -> Result<(), Invalid> {

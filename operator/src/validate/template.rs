@@ -53,7 +53,7 @@ pub(super) fn claim_names(claims: &[Map<String, Value>]) -> Result<BTreeSet<&str
     for claim in claims {
         let name = claim.get("metadata").and_then(|metadata| metadata["name"].as_str());
         let name = name.ok_or("each claim needs metadata.name: add it")?;
-        if is_reserved(name) {
+        if name == PVC || is_reserved(name) {
             return Err(format!("the name '{name}' is reserved (data, synod-*): rename the claim"));
         }
         if !names.insert(name) {
@@ -87,9 +87,7 @@ fn check_mounts(
 fn check_volume(volume: &Map<String, Value>, name: &ClusterName, secrets: &[String]) -> Result<(), String> {
     let volume_name = string_field(volume, "name");
     if is_reserved(volume_name) {
-        return Err(format!(
-            "the volume name '{volume_name}' is reserved (data, synod-*): rename the volume"
-        ));
+        return Err(format!("the volume name '{volume_name}' is reserved (synod-*): rename the volume"));
     }
     let part = |key: &str| volume.get(key).and_then(Value::as_object);
     let whole = part("secret").map(|s| string_field(s, "secretName"));
@@ -109,7 +107,7 @@ fn check_volume(volume: &Map<String, Value>, name: &ClusterName, secrets: &[Stri
 }
 
 fn is_reserved(volume: &str) -> bool {
-    volume == PVC || volume.starts_with("synod-")
+    volume.starts_with("synod-")
 }
 
 fn check_ports(container: &Map<String, Value>) -> Result<(), String> {
@@ -151,8 +149,10 @@ fn check_container(
     check_ports(container)?;
     for variable in objects_in_array(container, "env") {
         let key = string_field(variable, "name");
-        if key.starts_with("SYNOD_") {
-            return Err(format!("container '{name}': the variable '{key}' is reserved (SYNOD_*): remove it"));
+        if ["SYNOD_SOCKET", "SYNOD_ENDPOINT"].contains(&key) || key.starts_with("SYNOD_LOOPBACK_") {
+            return Err(format!(
+                "container '{name}': the variable '{key}' is set by the operator: remove it"
+            ));
         }
         if holds_keys(variable.get("valueFrom").and_then(|v| v.get("secretKeyRef"))) {
             return Err(format!(
@@ -168,7 +168,7 @@ fn check_container(
             objects_in_array(container, list).map(|m| string_field(m, "name")).find(|v| is_reserved(v))
         {
             return Err(format!(
-                "container '{name}': the volume '{volume}' is the sidecar's (data, synod-*): remove the mount; \
+                "container '{name}': the volume '{volume}' is the sidecar's (synod-*): remove the mount; \
                  the socket is mounted automatically"
             ));
         }
@@ -221,8 +221,7 @@ mod tests {
             ),
             (json!({ "spec": { "containers": [plain, plain] } }), "two containers"),
             (json!({ "spec": { "containers": [plain], "volumes": [{ "name": "synod-x" }] } }), "volume name"),
-            (json!({ "spec": { "containers": [plain], "volumes": [{ "name": "data" }] } }), "volume name"),
-            (app(json!({ "env": [{ "name": "SYNOD_X" }] })), "SYNOD_X"),
+            (app(json!({ "env": [{ "name": "SYNOD_SOCKET" }] })), "SYNOD_SOCKET"),
             (app(json!({ "ports": [{ "containerPort": 7402 }] })), "7402 is reserved"),
             (
                 app(
@@ -245,7 +244,11 @@ mod tests {
             let why = rejection(&template).unwrap();
             assert!(why.contains(word), "{template}: {why}");
         }
-        assert_eq!(rejection(&app(json!({}))), None);
+        assert_eq!(rejection(&app(json!({ "env": [{ "name": "SYNOD_RELEASE" }] }))), None);
+        assert_eq!(
+            rejection(&json!({ "spec": { "containers": [plain], "volumes": [{ "name": "data" }] } })),
+            None
+        );
         let ports = json!([{ "containerPort": 53, "protocol": "UDP" }, { "containerPort": 53 }]);
         assert_eq!(rejection(&app(json!({ "ports": ports }))), None);
     }

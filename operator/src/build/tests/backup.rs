@@ -58,5 +58,6 @@ fn egress_reaches_the_store_and_without_credentials_the_metadata_server() {
     assert_eq!(added(own_server), [json!({ "ports": [{ "protocol": "TCP", "port": 9000 }] })]);
     let identity = added(json!({ "url": "gs://b" }));
     assert_eq!(identity[0]["to"][0]["ipBlock"]["cidr"], "169.254.0.0/16");
+    assert_eq!(identity[0]["to"][1]["ipBlock"]["cidr"], "fd00:ec2::/64");
     assert_eq!(identity[1]["ports"][0]["port"], 443);
 }

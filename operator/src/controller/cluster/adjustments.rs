@@ -56,13 +56,9 @@ pub(super) fn add_spare(desired: &mut Desired, status: &PaxosClusterStatus) {
     }
 }
 
-/// Keeps the pod template if the spec adds or removes a claim while there are pods. The StatefulSet controller would try to
-/// add the volume to the running pods, fail, and create no missing pod meanwhile.
-pub(super) fn hold_changed_claims(desired: &mut Desired, objects: &ClusterObjects) {
-    let Some(live) = objects.set.as_ref().and_then(|set| set.pvc_template.as_ref()) else { return };
-    if claims::is_claim_added_or_removed(desired, live) && !objects.pods.is_empty() {
-        let why = "a claim can be added or removed only while no pod runs: set replicas to 0, wait until the pods are gone, \
-                   and raise it again";
-        desired.errors.push(SpecError { part: Part::Template, why: Invalid::Claims(why.into()) });
-    }
+/// Keeps the pod template until the StatefulSet is recreated with the claims of the spec, since the template may mount them.
+pub(super) fn await_changed_claims(desired: &mut Desired, objects: &ClusterObjects) {
+    let live = objects.set.as_ref().and_then(|set| set.pvc_template.as_ref());
+    let wanted = claims::names(&desired.spec.volume_claim_templates);
+    desired.awaits_claims = live.is_some_and(|live| claims::live_names(live) != wanted);
 }

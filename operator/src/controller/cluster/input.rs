@@ -84,7 +84,7 @@ pub(crate) async fn load(
         // still be repaired, scaled, hibernated and woken (docs: design/compatibility.md, "Older versions").
         desired.errors.push(SpecError { part: Part::Template, why: Invalid::MigrationRequired });
     }
-    adjustments::hold_changed_claims(&mut desired, &cluster_objects);
+    adjustments::await_changed_claims(&mut desired, &cluster_objects);
     adjustments::limit_autoscaler(ctx, &mut desired, &cluster, &cluster_objects).await;
     adjustments::add_spare(&mut desired, &status_of(&cluster));
     Ok(ControlFlow::Continue(Input { api, cluster, desired, cluster_objects, change_count }))

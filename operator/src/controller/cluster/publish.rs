@@ -140,16 +140,18 @@ pub(crate) async fn publish_condition_events(
             continue;
         }
         let is_first_election = now.reason == Reason::NoLeader.as_str()
-            && before.as_ref().is_some_and(|c| c.reason == Reason::Adopted.as_str());
+            && before
+                .as_ref()
+                .is_some_and(|c| [Reason::Adopted, Reason::Waking].iter().any(|r| r.as_str() == c.reason));
         let is_expected = (kind == "Ready" && now.reason != Reason::StandbyStale.as_str())
             || is_first_election
-            || [Reason::GrantsPending, Reason::BackupPending, Reason::Adopted]
+            || [Reason::GrantsPending, Reason::BackupPending, Reason::Adopted, Reason::Waking]
                 .iter()
                 .any(|r| r.as_str() == now.reason);
         let level = if bad && !is_expected { EventType::Warning } else { EventType::Normal };
         let reason = if now.status == "True" { kind.to_owned() } else { format!("Not{kind}") };
         let note = format!("{}: {}", now.reason, now.message);
-        publish_event(ctx, cluster, level, &reason, &now.reason, &note).await;
+        publish_event(ctx, cluster, level, &reason, &note, &note).await;
     }
 }
 
@@ -200,6 +202,8 @@ pub(crate) async fn publish_event<K: Resource<DynamicType = ()>>(
     action: &str,
     note: &str,
 ) {
+    // The recorder counts an Event with a known reason and action as a repetition, and keeps the first note. So the action must
+    // tell different notes apart.
     // The API limits the note to 1 kB and the action to 128 characters.
     let (note, action) = (truncate(note, 1000), truncate(action, 120));
     let event = Event { type_, reason: reason.into(), note: Some(note), action, secondary: None };

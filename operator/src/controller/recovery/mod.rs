@@ -202,7 +202,7 @@ async fn publish_phase(ctx: &Context, recovery: &PaxosRecovery, new: &PaxosRecov
     };
     let reason = format!("{phase:?}");
     info!(phase = reason, "{}", new.message);
-    publish_event(ctx, recovery, type_, &reason, &reason, &new.message).await;
+    publish_event(ctx, recovery, type_, &reason, &new.message, &new.message).await;
 }
 
 /// The PaxosCluster of a recovery, and how to reach its members.

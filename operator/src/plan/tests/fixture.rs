@@ -465,7 +465,9 @@ fn step_summary(step: &Step) -> String {
         Step::Join { ordinal, .. } => format!("join {ordinal}"),
         Step::AddLearner(c) => format!("add {}", c.ordinal),
         Step::Promote(c) => format!("promote {}", c.ordinal),
+        Step::DemoteVoter(c) => format!("demote {}", c.ordinal),
         Step::RemoveMember(c) => format!("remove {}", c.ordinal),
+        Step::StopPod { ordinal, .. } => format!("stop pod {ordinal}"),
         Step::SetTiering { .. } => "tiering".into(),
         Step::ReturnLeadership { to, .. } => format!("return to {to}"),
 

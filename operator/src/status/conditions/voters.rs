@@ -9,6 +9,7 @@ use crate::plan::View;
 /// The most serious problem of voters that are all healthy.
 pub(super) fn condition(view: &View<'_>) -> Option<ConditionValue> {
     failing_applications_condition(view)
+        .or_else(|| second_budget_condition(view))
         .or_else(|| shared_node_condition(view))
         .or_else(|| blocked_drains_condition(view))
 }
@@ -26,6 +27,18 @@ fn failing_applications_condition(view: &View<'_>) -> Option<ConditionValue> {
         message.push_str(", but the disruption budget counts such a pod as down, which can block drains");
     }
     Some(condition_value(true, Reason::ApplicationNotReady, message))
+}
+
+/// Kubernetes evicts no pod that several disruption budgets select.
+fn second_budget_condition(view: &View<'_>) -> Option<ConditionValue> {
+    let (ordinal, pod) =
+        view.observed.pods.iter().find(|(ordinal, _)| view.observed.has_several_budgets(**ordinal))?;
+    let (pod, budgets) = (view.desired.name.pod(*ordinal), pod.other_budgets.join(" "));
+    let message = format!(
+        "more than one disruption budget selects {pod}, so Kubernetes refuses to evict it and drains are blocked: run \
+         `kubectl delete pdb {budgets}`, or exclude the pods with the label synod.dev/cluster from its selector"
+    );
+    Some(condition_value(true, Reason::DrainsBlocked, message))
 }
 
 /// Several voters run on one node.
@@ -55,7 +68,8 @@ fn blocked_drains_condition(view: &View<'_>) -> Option<ConditionValue> {
         condition_value(true, Reason::VotersMissing, message)
     } else {
         let message =
-            format!("with {voters} voters drains are blocked; scale up, or set disruption.budget to None");
+            "with fewer than three voters drains are blocked; scale up, or set disruption.budget to None"
+                .to_owned();
         condition_value(true, Reason::DrainsBlocked, message)
     })
 }

@@ -204,3 +204,59 @@ fn autoscaler_keeps_three_members_until_fewer_are_confirmed() {
     test.kubectl(&["annotate", "paxos/log", "synod.dev/min-replicas=1"]);
     test.wait_log("log", 1);
 }
+
+/// Appends all the time. After SIGTERM it works for 3 s more, and then appends how many of its requests have failed.
+const GRACEFUL_APPLICATION: &str = r#"
+    append() { curl -fsS -m 8 --unix-socket /run/synod/synod.sock http://synod/v1/entries -d "$1" > /dev/null; }
+    work() { append writer=work || failures=$((failures + 1)); sleep 0.5; }
+    trap 'for round in 1 2 3 4 5 6; do work; done; append "$HOSTNAME had $failures failures"; exit' TERM
+    until append writer=first; do sleep 0.5; done
+    failures=0
+    while true; do work; done"#;
+
+#[test]
+#[ignore = "suite: e2e"]
+fn socket_works_until_the_application_exits() {
+    let command = ["sh", "-c", GRACEFUL_APPLICATION];
+    let pod =
+        json!({ "containers": [{ "name": "app", "image": "curlimages/curl:8.16.0", "command": command }] });
+    let test = start("shutdown", 4, &pod);
+    test.scale(3);
+    test.wait("the report of log-3", 60, || (!test.test_entries("log-0").is_empty()).then_some(()));
+    assert_eq!(test.test_entries("log-0"), ["log-3 had 0 failures"]);
+
+    let old = test.members("log")["log-1"].clone();
+    test.kubectl(&["annotate", "paxos", "log", &format!("synod.dev/replace={old}")]);
+    test.wait_member_replaced("log-1", &old, 240);
+    test.wait_log("log", 3);
+    assert_eq!(test.test_entries("log-0"), ["log-3 had 0 failures", "log-1 had 0 failures"]);
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn release_adds_a_claim_and_a_volume_data_despite_a_second_budget() {
+    let test = start("own-names", 3, &shell_pod("true"));
+    let budget = json!({ "maxUnavailable": 1, "selector": {} });
+    let metadata = json!({ "name": "own" });
+    test.apply(&json!({ "apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metadata, "spec": budget }).to_string());
+    test.wait_any_condition("kubectl delete pdb own", 90);
+
+    let mut pod = shell_pod("touch /own/file /cache/file; echo released");
+    pod["volumes"] = json!([{ "name": "data", "emptyDir": {} }]);
+    pod["containers"][0]["volumeMounts"] =
+        json!([{ "name": "data", "mountPath": "/own" }, { "name": "cache", "mountPath": "/cache" }]);
+    let claim =
+        json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": "64Mi" } } });
+    let claims = json!([{ "metadata": { "name": "cache" }, "spec": claim }]);
+    let members = test.members("log");
+    test.patch(
+        "paxos",
+        "log",
+        &json!({ "spec": { "template": { "spec": pod }, "volumeClaimTemplates": claims } }),
+    );
+    test.wait("the release in every pod", 360, || {
+        PODS.iter().all(|pod| output(&test, pod).as_deref() == Some("released")).then_some(())
+    });
+    test.wait_log("log", 3);
+    assert_eq!(test.members("log"), members);
+}

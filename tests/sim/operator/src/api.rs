@@ -296,6 +296,9 @@ impl Server {
             return error(409, "another uid");
         }
         let exempt = !pod["metadata"]["deletionTimestamp"].is_null() || pod["status"]["phase"] == "Pending";
+        if !exempt && self.count_budgets(&pod) > 1 {
+            return error(500, "This pod has more than one PodDisruptionBudget");
+        }
         let budget = self.object(BUDGET).filter(|b| budget_selects_pod(b, &pod));
         if let (Some(budget), false) = (budget, exempt) {
             let status = &budget["status"];
@@ -316,6 +319,12 @@ impl Server {
             }
         }
         self.delete(path, options)
+    }
+
+    /// The number of disruption budgets that select a pod.
+    pub fn count_budgets(&self, pod: &Value) -> usize {
+        let budgets = self.list_collection(BUDGET.trim_end_matches("/demo"));
+        budgets.iter().filter(|(_, budget)| budget_selects_pod(budget, pod)).count()
     }
 
     fn next_id(&mut self) -> String {
@@ -435,11 +444,14 @@ fn read(objects: &Objects, path: &str, query: &str) -> ApiResult<Vec<u8>> {
         return error(404, "not found");
     }
     let selector = query.split('&').find_map(|q| q.strip_prefix("labelSelector="));
-    let selector = selector.map(|s| s.replace("%2F", "/").replace("%3D", "="));
+    let selector = selector.map(|s| s.replace("%2F", "/").replace("%3D", "=").replace("%21", "!"));
     let fits = |object: &Object| {
         selector.iter().flat_map(|s| s.split("%2C")).all(|term| match term.split_once('=') {
             Some((key, value)) => object["metadata"]["labels"][key] == value,
-            None => object["metadata"]["labels"][term].is_string(),
+            None => {
+                object["metadata"]["labels"][term.trim_start_matches('!')].is_string()
+                    != term.starts_with('!')
+            }
         })
     };
     // The only field selector that the operator uses is that for the Events of one object.

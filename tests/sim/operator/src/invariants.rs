@@ -2,6 +2,7 @@
 //! Changes less than [`MAX_REPORTING_LAG`] before the operator's reads do not count against it,
 //! since it cannot have known them.
 
+mod applications;
 mod causes;
 mod deletion;
 mod drains;
@@ -18,7 +19,7 @@ use synod_operator::model::names::{ClusterId, MemberId};
 use crate::api::{BUDGET, CLUSTER, CONFIG_MAP, Objects, PODS, PVCS, Request, SET};
 use crate::members::majority;
 use crate::operator::ReadHorizon;
-use crate::world::{MAX_REPORTING_LAG, Node, World, has_crashing_application, ordinal};
+use crate::world::{MAX_REPORTING_LAG, Node, World, has_application, has_crashing_application, ordinal};
 
 pub use causes::why_output;
 pub use drains::RECOUNT_TIMEOUT;
@@ -60,6 +61,8 @@ pub struct Invariants {
     voters: BTreeSet<MemberId>,
     /// The most recent leader, and the time at which it replaced another.
     leader: Option<(MemberId, i64)>,
+    /// The time since which each member serves an application.
+    serving_since: BTreeMap<MemberId, i64>,
     /// The time at which an operator added each learner.
     added_at: BTreeMap<MemberId, i64>,
     /// Number of the operators' writes and requests that change something.
@@ -75,6 +78,8 @@ pub struct StateBeforeRequest {
     objects: Objects,
     leader: Option<MemberId>,
     configured: BTreeSet<MemberId>,
+    /// The configured members whose disks the log needs: all but the learners beside an application, which leave last.
+    needed: BTreeSet<MemberId>,
 }
 
 impl Invariants {
@@ -137,6 +142,7 @@ impl Invariants {
         {
             self.true_at.insert("Available", at);
         }
+        self.observe_applications(world);
         self.check_single_log(world);
         self.check_evicted_entries(world);
     }
@@ -182,12 +188,17 @@ impl Invariants {
         let id = world.log();
         let log = id.and_then(|id| world.members.logs.get(&id));
         let voters = log.map(|l| l.voters()).unwrap_or_default();
+        let configured: BTreeSet<MemberId> =
+            log.map(|l| l.config().members.iter().map(|m| m.member).collect()).unwrap_or_default();
+        let leaves_last = |member: MemberId| {
+            log.is_some_and(|log| !log.needs(member, world.now))
+                && world.pod_of(member).is_some_and(|(_, pod)| has_application(pod))
+        };
         StateBeforeRequest {
+            needed: configured.iter().copied().filter(|member| !leaves_last(*member)).collect(),
             healthy: voters.iter().copied().filter(|m| world.is_healthy(*m)).collect(),
             leader: leader_of(world),
-            configured: log
-                .map(|l| l.config().members.iter().map(|m| m.member).collect())
-                .unwrap_or_default(),
+            configured,
             objects: world.server.snapshot(),
             log: id,
             voters,
@@ -313,7 +324,7 @@ impl Invariants {
             return;
         }
         let hibernates = self.specs_since(seen.since).any(|s| s["replicas"] == 0);
-        let terminating = before.configured.iter().find(|m| {
+        let terminating = before.needed.iter().find(|m| {
             let home = world.members.process_of(**m).filter(|(_, p)| ordinal(&p.pod) >= size);
             home.is_some_and(|(_, p)| {
                 is_terminating(&before.objects, &format!("{PVCS}/data-{}", p.pod), seen)
@@ -328,7 +339,11 @@ impl Invariants {
         if hibernates {
             return;
         }
-        let without_pod = before.configured.iter().filter(|m| {
+        // Below the level that has demotions, a voter's pod stops first. `check_quorum_preserved` checks that it may.
+        let log = before.log.and_then(|id| world.members.logs.get(&id));
+        let stops_voters =
+            log.is_some_and(|log| log.format_level < synod_types::Settings::DEMOTE_VOTER_LEVEL);
+        let without_pod = before.needed.iter().filter(|_| !stops_voters).filter(|m| {
             let home = world.members.process_of(**m).map(|(_, p)| ordinal(&p.pod));
             // Another operator's delayed request may add one after the reads. docs: design/operator-rules.md, rule 4.
             let is_new_learner =
@@ -353,13 +368,17 @@ impl Invariants {
         };
         let member = disk.member;
         for log in world.members.logs.values() {
-            let votes = log.config().get(member).is_some();
+            let is_spare_learner = before.configured.contains(&member) && !before.needed.contains(&member);
+            let votes = log.config().get(member).is_some() && !is_spare_learner;
             let is_unretired = log.removed.iter().any(|r| r.member == member && !r.retired);
             if votes || is_unretired {
                 let evidence =
                     format!("{path}: member {member}, configured {votes}, not retired {is_unretired}");
                 self.fail("no PVC with needed data is deleted", evidence);
             }
+        }
+        if before.configured.contains(&member) {
+            self.check_removal(world, seen, before, member);
         }
         let (_, most) = self.replicas_since(seen.since);
         let retains = self.specs_since(seen.since).all(|s| s["storage"]["whenScaled"] == "Retain");
@@ -392,7 +411,10 @@ impl Invariants {
         if force && configured && present {
             self.fail("removal is the fence", format!("{path} is force-deleted, its node is there"));
         }
-        if configured && is_terminating(&before.objects, &pvc, seen) {
+        if let Some(member) = member.filter(|_| force && present) {
+            self.check_socket_at_kill(seen, member, pod);
+        }
+        if member.is_some_and(|m| before.needed.contains(&m)) && is_terminating(&before.objects, &pvc, seen) {
             self.fail("no pod with a needed terminating PVC is stopped", path.to_owned());
         }
         let Some(member) = member.filter(|m| before.healthy.contains(m)) else { return };
@@ -401,7 +423,11 @@ impl Invariants {
         }
         let ready = crate::api::is_ready(pod) && since(pod) < seen.since - MAX_REPORTING_LAG;
         // Kubernetes itself deletes the pods of a node whose object is gone.
-        if !evicts && ready && configured && (present || !force) {
+        let cannot_evict = world.server.count_budgets(pod) > 1;
+        let log = before.log.and_then(|id| world.members.logs.get(&id));
+        let may_be_replaced =
+            log.is_some_and(|log| log.format_level < synod_types::Settings::DEMOTE_VOTER_LEVEL);
+        if !evicts && ready && configured && (present || !force) && !cannot_evict && !may_be_replaced {
             self.fail("a healthy voter is restarted by eviction only", path.to_owned());
         }
         // An eviction has no precondition on leadership. docs: design/operator-rules.md, rule 9.
@@ -416,7 +442,9 @@ impl Invariants {
             .is_some_and(|c| c["status"]["conditions"][0]["status"] == "True");
         let set = before.objects.get(SET).map(|s| s.revision());
         let own = revision.is_some() && revision == self.revision.as_deref();
-        if evicts && own && !grows && (set == revision || seen.stale.is_none()) {
+        let gains_claim =
+            before.objects.get(SET).is_some_and(|s| s["spec"]["volumeClaimTemplates"][1].is_object());
+        if evicts && own && !grows && !gains_claim && (set == revision || seen.stale.is_none()) {
             let restarted = before.objects.get(SET).is_some_and(|s| {
                 s["spec"]["template"]["metadata"]["annotations"]["kubectl.kubernetes.io/restartedAt"]
                     .is_string()
@@ -443,12 +471,15 @@ impl Invariants {
             self.fail("a paused cluster is left alone", format!("{request:?}"));
         }
         match request {
-            MemberRequest::Remove(change) => {
+            MemberRequest::Remove(change) | MemberRequest::DemoteVoter(change) => {
                 if before.leader == Some(change.member) {
                     self.fail("leadership is transferred before a removal", format!("{}", change.member));
                 }
                 if before.configured.contains(&change.member) {
                     self.check_removal(world, seen, before, change.member);
+                    if matches!(request, MemberRequest::Remove(_)) {
+                        self.check_socket_at_removal(world, seen, before, change.member);
+                    }
                 }
             }
             MemberRequest::AddLearner(change, ..) if !before.configured.contains(&change.member) => {

@@ -155,6 +155,8 @@ pub struct Log {
     pub ballot: u64,
     /// Time at which the newest configuration comes into force.
     pub pending_until: i64,
+    /// The voter that last became a learner, and the time until which its disk is needed.
+    pub last_demoted: Option<(MemberId, i64)>,
     /// Time since which there is no leader.
     pub leaderless_since: Option<i64>,
     operations: BTreeSet<Uuid>,
@@ -162,18 +164,19 @@ pub struct Log {
 
 impl Log {
     /// A new log.
-    fn of(genesis: &Genesis) -> Log {
+    fn of(genesis: &Genesis, format_level: Option<u32>) -> Log {
         Log {
             end: 1,
             configs: vec![Chosen { config: genesis.config(), at: 1 }],
             removed: Vec::new(),
             settings: genesis.settings(),
-            format_level: synod_types::Settings::FORMAT_LEVEL,
+            format_level: format_level.unwrap_or(synod_types::Settings::FORMAT_LEVEL),
             policy: Policy::default(),
             jobs: Jobs::default(),
             leader: None,
             ballot: 0,
             pending_until: 0,
+            last_demoted: None,
             leaderless_since: None,
             operations: BTreeSet::new(),
         }
@@ -182,6 +185,12 @@ impl Log {
     /// The newest configuration.
     pub fn config(&self) -> &Config {
         &self.configs[self.configs.len() - 1].config
+    }
+
+    /// Whether the log may need a configured member: it votes, or the others do not hold yet what it voted for.
+    pub fn needs(&self, member: MemberId, now: i64) -> bool {
+        self.voters().contains(&member)
+            || self.last_demoted.is_some_and(|(last, until)| last == member && now < until)
     }
 
     /// Its voters.
@@ -199,6 +208,8 @@ pub struct Members {
     pub processes: BTreeMap<String, Process>,
     /// The logs that all bootstrap members have confirmed.
     pub logs: BTreeMap<ClusterId, Log>,
+    /// The format level of new logs, if it is not the newest, as after an upgrade.
+    pub format_level: Option<u32>,
     /// Pods whose peer ports are partitioned.
     pub partitioned: BTreeSet<String>,
     /// Pods whose disks hang, so that they store nothing new.

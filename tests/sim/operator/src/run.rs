@@ -89,6 +89,7 @@ async fn simulate(seed: u64, keep: bool) -> Outcome {
     world.members.reconfiguration_ms = millis(force);
     world.members.retirement_ms = millis(retirement);
     world.members.catch_up_ms = millis(catch_up);
+    world.members.format_level = (seed % 4 == 3).then_some(synod_types::Settings::DEMOTE_VOTER_LEVEL - 1);
 
     let mut trace = Trace::new(keep, world.now);
     trace.line(world.now, || format!("seed {seed}: {profile:?} {behaviour:?} {spec}"));

@@ -26,6 +26,8 @@ pub const USER_CREATED: &str = "example.com/by-hand";
 pub const ABSENT: &str = "absent";
 /// Time that a pod needs to stop, in milliseconds.
 const POD_STOP_DURATION: i64 = 2_000;
+/// Time for which an application keeps using its socket before that.
+const APPLICATION_SHUTDOWN: i64 = 3_000;
 
 /// A machine.
 #[derive(Clone, Debug)]
@@ -283,7 +285,8 @@ impl World {
             if !pod["metadata"]["deletionTimestamp"].is_null() {
                 self.members.transfer_on_shutdown(&uid);
                 let since = *self.ended.entry(uid.clone()).or_insert(self.now);
-                if self.now - since >= POD_STOP_DURATION {
+                let shutdown = if has_application(&pod) { APPLICATION_SHUTDOWN } else { 0 };
+                if self.now - since >= shutdown + POD_STOP_DURATION {
                     self.members.stop(&uid);
                     self.server.remove(&path);
                 }
@@ -514,6 +517,11 @@ pub fn sidecar_image(pod: &Value) -> String {
 /// Whether an image cannot be pulled.
 pub fn is_unpullable(image: &str) -> bool {
     image.ends_with(":bad")
+}
+
+/// Whether a pod has an application beside its sidecar.
+pub fn has_application(pod: &Value) -> bool {
+    containers(pod).any(|c| c["name"] != "synod")
 }
 
 /// Whether a pod's application crashes.

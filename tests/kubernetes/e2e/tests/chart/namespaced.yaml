@@ -335,10 +335,18 @@ spec:
       - key: synod.dev/cluster
         operator: Exists
   podMetricsEndpoints:
+    # The member's port has the second name if the application has a port with the first.
     - port: health
       interval: 30s
       relabelings:
-        # An application may have a port of the same name.
+        - sourceLabels: [__meta_kubernetes_pod_container_name]
+          regex: synod
+          action: keep
+        - sourceLabels: [__meta_kubernetes_pod_label_synod_dev_cluster]
+          targetLabel: paxoscluster
+    - port: synod-health
+      interval: 30s
+      relabelings:
         - sourceLabels: [__meta_kubernetes_pod_container_name]
           regex: synod
           action: keep

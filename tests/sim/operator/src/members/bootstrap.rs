@@ -38,7 +38,7 @@ impl Members {
                 disk.confirmed = true;
                 disk.position = disk.position.max(1);
             }
-            self.logs.entry(genesis.cluster).or_insert_with(|| Log::of(&genesis));
+            self.logs.entry(genesis.cluster).or_insert_with(|| Log::of(&genesis, self.format_level));
         }
     }
 

@@ -57,6 +57,10 @@ impl Members {
                 self.require_caught_up(change)?;
                 self.change(now, &uid, "Promote", change, |log| promote(log, change.member))?;
             }
+            MemberRequest::DemoteVoter(change) => {
+                let release = now + self.retirement_ms;
+                self.change(now, &uid, "DemoteVoter", change, |log| demote(log, change.member, release))?;
+            }
             MemberRequest::Remove(change) => {
                 self.change(now, &uid, "RemoveMember", change, |log| remove(log, change.member, now))?;
             }
@@ -201,7 +205,7 @@ impl Members {
         }
         apply(log).map_err(|why| rejected(call, Code::FailedPrecondition, why))?;
         log.operations.insert(change.operation);
-        log.pending_until = now + force;
+        log.pending_until = log.pending_until.max(now + force);
         let (end, voters) = (log.end, log.voters());
         let acks: Vec<MemberId> = voters.into_iter().filter(|m| self.is_acknowledging(uid, *m)).collect();
         for disk in self.disks.values_mut().filter(|d| acks.contains(&d.member)) {
@@ -373,6 +377,21 @@ fn promote(log: &mut Log, member: MemberId) -> Result<(), String> {
         return Err(format!("{member} is no learner"));
     }
     push_config(log, |c| c.members.iter_mut().filter(|m| m.member == member).for_each(|m| m.voter = true));
+    Ok(())
+}
+
+/// The change is in force only at `release`, when the other voters hold what this one voted for.
+fn demote(log: &mut Log, member: MemberId, release: i64) -> Result<(), String> {
+    let voters = log.voters();
+    if !voters.contains(&member)
+        || voters.len() == 1
+        || log.format_level < synod_types::Settings::DEMOTE_VOTER_LEVEL
+    {
+        return Err(format!("{member} cannot be demoted"));
+    }
+    push_config(log, |c| c.members.iter_mut().filter(|m| m.member == member).for_each(|m| m.voter = false));
+    log.pending_until = release;
+    log.last_demoted = Some((member, release));
     Ok(())
 }
 

@@ -71,10 +71,23 @@ impl Run {
             let voters = log.voters();
             return voters.iter().filter(|m| members.has_intact_disk(**m)).count() < majority(voters.len());
         }
-        let listed = self.status()["bootstrap"]["members"].as_array().cloned().unwrap_or_default();
-        let ids = listed.iter().filter_map(|m| m["memberId"].as_str()?.parse().ok());
+        let listed = self.bootstrap_members();
+        let ids = listed.iter().filter_map(|id| id.as_str()?.parse().ok());
         let intact = ids.filter(|m| members.has_intact_disk(*m)).count();
         !listed.is_empty() && listed.len() - intact >= majority(listed.len())
+    }
+
+    /// The ids of the members that were to form the log. If the PaxosCluster was deleted since, only their PVCs record them.
+    fn bootstrap_members(&self) -> Vec<serde_json::Value> {
+        if let Some(listed) =
+            self.status()["bootstrap"]["members"].as_array().filter(|listed| !listed.is_empty())
+        {
+            return listed.iter().map(|member| member["memberId"].clone()).collect();
+        }
+        let pvcs = self.world.server.list_collection(crate::api::PVCS);
+        let annotations = pvcs.iter().map(|(_, pvc)| &pvc["metadata"]["annotations"]);
+        let of_a_log = annotations.filter(|annotations| annotations["synod.dev/cluster-id"].is_string());
+        of_a_log.map(|annotations| annotations["synod.dev/member-id"].clone()).collect()
     }
 
     /// Heals the faults and waits for convergence. Returns whether the faults destroyed a quorum of disks.

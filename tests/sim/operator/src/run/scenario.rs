@@ -372,6 +372,7 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
         MemberRequest::Join { .. } => format!("join {at}"),
         MemberRequest::AddLearner(change, _) => format!("add {}", change.ordinal),
         MemberRequest::Promote(change) => format!("promote {}", change.ordinal),
+        MemberRequest::DemoteVoter(change) => format!("demote {}", change.ordinal),
         MemberRequest::Remove(change) => format!("remove {}", change.ordinal),
         MemberRequest::Demote(_) => "demote".into(),
         MemberRequest::SetRetention(..) => "retention".into(),

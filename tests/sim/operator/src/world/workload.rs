@@ -46,6 +46,13 @@ impl World {
         }
         let partition = set["spec"]["updateStrategy"]["rollingUpdate"]["partition"].as_u64().unwrap_or(0);
         for ordinal in 0..replicas {
+            // The controller tries to add the volume to the pod, which is forbidden, and gives up this pass.
+            let pod = self.server.get(&format!("{PODS}/demo-{ordinal}"));
+            if pod.is_some_and(|pod| {
+                pod["metadata"]["deletionTimestamp"].is_null() && lacks_claim(&set, pod, ordinal)
+            }) {
+                return;
+            }
             self.create_pod(&set, ordinal, if ordinal < partition { current } else { revision });
         }
     }
@@ -106,7 +113,10 @@ impl World {
         metadata["namespace"] = "ns".into();
         metadata["labels"]["controller-revision-hash"] = revision.into();
         metadata["ownerReferences"] = owner_references(set);
-        let spec = template["spec"].clone();
+        let mut spec = template["spec"].clone();
+        if let Some(volumes) = spec["volumes"].as_array_mut() {
+            volumes.extend(application_claims(set, ordinal));
+        }
         self.server
             .insert(&pod, json!({ "metadata": metadata, "spec": spec, "status": { "phase": "Pending" } }));
     }
@@ -237,4 +247,17 @@ impl World {
 
 fn owner_references(set: &Value) -> Value {
     json!([{ "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "demo", "uid": set["metadata"]["uid"] }])
+}
+
+/// The volumes that a pod gets from the claim templates of the application.
+fn application_claims(set: &Value, ordinal: u64) -> impl Iterator<Item = Value> {
+    let templates = set["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten().skip(1);
+    templates.filter_map(|template| template["metadata"]["name"].as_str()).map(move |name| {
+        json!({ "name": name, "persistentVolumeClaim": { "claimName": format!("{name}-demo-{ordinal}") } })
+    })
+}
+
+fn lacks_claim(set: &Value, pod: &Value, ordinal: u64) -> bool {
+    let volumes = pod["spec"]["volumes"].as_array();
+    application_claims(set, ordinal).any(|claim| volumes.is_none_or(|volumes| !volumes.contains(&claim)))
 }

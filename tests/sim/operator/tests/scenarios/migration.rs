@@ -101,18 +101,6 @@ fn volume_that_a_user_has_expanded_stays() {
 }
 
 #[test]
-fn claim_of_the_application_is_added_while_no_pod_runs() {
-    let mut s = formed(json!({}));
-    let claim = json!({ "metadata": { "name": "state" }, "spec": { "accessModes": ["ReadWriteOnce"] } });
-    s.apply(json!({ "volumeClaimTemplates": [claim] }));
-    s.assert_message("Stalled", "set replicas to 0");
-    s.apply(json!({ "replicas": 0 }));
-    s.apply(json!({ "replicas": 3 }));
-    s.assert_ready();
-    assert_eq!(s.object(SET)["spec"]["volumeClaimTemplates"][1]["metadata"]["name"], "state");
-}
-
-#[test]
 fn autoscaler_does_not_keep_the_spare() {
     let mut s = formed(json!({ "replicas": 1 }));
     let path = "/apis/autoscaling/v1/namespaces/ns/horizontalpodautoscalers/idle";

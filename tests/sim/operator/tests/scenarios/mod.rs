@@ -2,6 +2,7 @@
 
 mod access;
 mod adoption;
+mod applications;
 mod backup;
 mod budget;
 mod certificates;
