@@ -92,7 +92,7 @@ fn a_directory_is_shown_checked_and_exported_without_a_change() {
 
 /// A member that is killed may have acknowledged entries which its disk does not record as applied.
 #[test]
-fn export_warns_of_entries_that_it_leaves_out() {
+fn export_and_inspect_warn_of_entries_that_they_leave_out() {
     let dir = create_data_dir(&[]);
     assert_eq!(String::from_utf8(run(&["admin", "export", path_str(dir.path())]).stderr).unwrap(), "");
     let mut opened = open(dir.path(), None).unwrap();
@@ -103,6 +103,8 @@ fn export_warns_of_entries_that_it_leaves_out() {
     assert_eq!(String::from_utf8(exported.stdout).unwrap().lines().count(), 3);
     let warning = String::from_utf8(exported.stderr).unwrap();
     assert!(warning.contains("up to index 4, but those after index 3 are not exported"), "{warning}");
+    let warning = String::from_utf8(run(&["admin", "inspect", path_str(dir.path())]).stderr).unwrap();
+    assert!(warning.contains("up to index 4, but those after index 3 are not counted"), "{warning}");
 }
 
 /// reference/reliability.md, fault 4: damage is found and named, and never exported.

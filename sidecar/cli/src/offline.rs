@@ -213,7 +213,9 @@ fn describe_segments(segments: &[Segment]) -> String {
 
 /// What a data directory is, and where its log stands.
 pub(super) fn inspect(options: &InspectOptions) -> anyhow::Result<()> {
-    let found = inspect_report(&options.directory.open()?)?;
+    let offline = options.directory.open()?;
+    let found = inspect_report(&offline)?;
+    warn_of_unapplied_entries(&offline, Index(found.last_index.unwrap_or(0)), "counted", "inspect");
     if options.output == Format::Json {
         return print_json(&found);
     }
@@ -420,6 +422,17 @@ fn last_accepted_index(offline: &Offline) -> Option<Index> {
     (system.last_index() > system.trimming().base.index).then_some(system.last_index())
 }
 
+/// Says that `command` omits the entries after `last`. Any member, also the leader, can stop before it learns that they are chosen.
+fn warn_of_unapplied_entries(offline: &Offline, last: Index, shown: &str, command: &str) {
+    if let Some(accepted) = last_accepted_index(offline).filter(|accepted| *accepted > last) {
+        eprintln!(
+            "warning: this disk has entries up to index {accepted}, but those after index {last} are not {shown}, because it \
+             does not record them as applied. They may have been acknowledged: start the member in its cluster, stop it with \
+             SIGTERM, and {command} again"
+        );
+    }
+}
+
 /// Entries as lines of JSON: `text` where the payload is UTF-8, else `base64`.
 pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     let offline = options.directory.open()?;
@@ -427,13 +440,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     let history = system.map(|system| system.history().clone()).unwrap_or_default();
     let (manifest, span) = (&history.manifest, entry_span(&offline, &history.manifest)?);
     let last = span.map_or(Index(0), |(_, last)| last);
-    if let Some(accepted) = last_accepted_index(&offline).filter(|accepted| *accepted > last) {
-        eprintln!(
-            "warning: this disk has entries up to index {accepted}, but those after index {last} are not exported, because it \
-             does not record them as applied. They may have been acknowledged: start the member in its cluster, stop it with \
-             SIGTERM, and export again"
-        );
-    }
+    warn_of_unapplied_entries(&offline, last, "exported", "export");
     let Some((first, _)) = span else { return Ok(()) };
     if Index(options.from) < first && options.from > 1 {
         bail!("index {} is trimmed here: the log of this disk begins at {first}", options.from);

@@ -367,6 +367,15 @@ bugs! {
     CancelledForwardKeepsItsSize = "cancelled-forward-keeps-its-size",
     EntryTimeByLeadersClock = "entry-time-by-leaders-clock",
     DemotedVoterReleasedEarly = "demoted-voter-released-early",
+    VoteAnnouncedBeforeSync = "vote-announced-before-sync",
+    UnsyncedVotePaired = "unsynced-vote-paired",
+    LowerBallotPaired = "vote-of-a-lower-ballot-paired",
+    AnyPairIsQuorum = "pair-among-five-voters",
+    ReadPointIgnoresAnnouncement = "read-point-ignores-the-announced-vote",
+    OpenSlotAsWatermark = "announced-slot-sent-as-a-watermark",
+    ReadWaitsForVoidSlot = "read-waits-for-a-slot-that-is-never-chosen",
+    RejectionImpliesHandshake = "rejected-read-implies-a-handshake",
+    LateAnnouncementCounted = "announcement-of-an-earlier-incarnation-counted",
 }
 
 static ACTIVE: AtomicUsize = AtomicUsize::new(usize::MAX);

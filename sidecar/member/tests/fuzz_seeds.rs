@@ -451,7 +451,7 @@ fn rare_messages(state: &Bytes) -> Vec<Seed> {
     [
         ("busy", Wire::Busy(peer::Busy { ballot, ..peer::Busy::default() })),
         ("promisemore", Wire::PromiseMore(peer::PromiseMore { ballot, view: 1, chunk: 2 })),
-        ("watermark", Wire::Watermark(peer::Watermark { ballot, chosen_through: 4 })),
+        ("watermark", Wire::Watermark(peer::Watermark { ballot, chosen_through: 4, voted_through: None })),
         ("alreadychosen", Wire::AlreadyChosen(peer::AlreadyChosen { ballot, trim_through: 4 })),
         (
             "learnrequest",

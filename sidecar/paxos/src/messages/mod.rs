@@ -27,6 +27,7 @@ pub use replication::{
 pub use snapshots::{SnapshotChunk, SnapshotRequest};
 
 use crate::slot_record::SlotRecord;
+use crate::types::Slot;
 use core::fmt;
 
 /// Which of the three streams to a peer carries a message (docs: design/architecture.md, "The member").
@@ -98,21 +99,43 @@ impl Message {
         }
     }
 
+    /// The slot up to which the sender, a leader, announces that its own votes are durable.
+    pub fn announced_vote(&self) -> Option<Slot> {
+        match self {
+            Message::Watermark(Watermark { voted_through, .. })
+            | Message::ReadPoint(ReadPoint { voted_through, .. }) => *voted_through,
+            _ => None,
+        }
+    }
+
+    /// Whether the receiver relies on a write of the sender because of this message.
+    pub fn vouches_for_write(&self) -> bool {
+        inject!(LateAnnouncementCounted, return self.is_gated());
+        self.is_gated() || self.announced_vote().is_some()
+    }
+
     /// Whether only a member that has passed its handshake sends such a message.
     pub fn implies_completed_handshake(&self) -> bool {
-        matches!(
-            self,
-            Message::PreVote(_)
-                | Message::PreVoteReply(_)
-                | Message::Prepare(_)
-                | Message::Promise(_)
-                | Message::Nack(_)
-                | Message::Accept(_)
-                | Message::Accepted(_)
-                | Message::Heartbeat(_)
-                | Message::HeartbeatReply(_)
-                | Message::Forward(_)
-        )
+        // A member that has just restarted rejects reads, so a read point alone proves nothing.
+        let is_announcement = self.announced_vote().is_some();
+        inject!(
+            RejectionImpliesHandshake,
+            is_announcement = is_announcement || matches!(self, Message::ReadPoint(_))
+        );
+        is_announcement
+            || matches!(
+                self,
+                Message::PreVote(_)
+                    | Message::PreVoteReply(_)
+                    | Message::Prepare(_)
+                    | Message::Promise(_)
+                    | Message::Nack(_)
+                    | Message::Accept(_)
+                    | Message::Accepted(_)
+                    | Message::Heartbeat(_)
+                    | Message::HeartbeatReply(_)
+                    | Message::Forward(_)
+            )
     }
 
     /// Whether the message must wait until a write of its sender is durable: a promise, a vote, or the first

@@ -10,6 +10,8 @@ pub struct ReadPointRequest {
     pub request: RequestId,
     /// The ballot of the leader that the request is meant for.
     pub ballot: Ballot,
+    /// True if the sender is active, has promised no higher ballot, and will wait for [`ReadPoint::voted_through`].
+    pub confirms: bool,
 }
 
 /// The response to [`ReadPointRequest`].
@@ -21,4 +23,14 @@ pub struct ReadPoint {
     pub slot: Option<Slot>,
     /// The leader's chain at that slot, if the request is not rejected.
     pub chain: Option<ChainPoint>,
+    /// The last vote that the leader has announced to any follower, if it is beyond `slot`. The read waits for this slot
+    /// too. It has a field of its own, because the receiver takes `slot` as chosen.
+    pub voted_through: Option<Slot>,
+}
+
+impl ReadPoint {
+    /// The response that rejects `request`.
+    pub fn rejection(request: RequestId) -> ReadPoint {
+        ReadPoint { request, slot: None, chain: None, voted_through: None }
+    }
 }

@@ -41,6 +41,8 @@ pub struct Watermark {
     pub ballot: Ballot,
     /// The end of the leader's chosen prefix.
     pub chosen_through: Slot,
+    /// Announces that the leader's own votes under this ballot are durable up to this slot, which is not chosen yet.
+    pub voted_through: Option<Slot>,
 }
 
 /// An Accept arrived for a slot that is already known to be chosen at the sender. This is never a vote.

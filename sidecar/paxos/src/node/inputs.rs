@@ -155,6 +155,7 @@ impl Node {
         for gated in gated {
             self.release_gated(now, gated);
         }
+        self.learn_from_vote_pairs();
         self.note_write_completed(now);
         self.continue_catch_up(now);
     }
@@ -164,6 +165,7 @@ impl Node {
             Gated::Send(to, mut message) => {
                 if let Message::Accepted(accepted) = &mut message {
                     accepted.wants_watermark = self.has_tail_readers;
+                    self.vote_pairs.note_own_votes(accepted);
                 }
                 self.shared.emit(to, message);
             }
@@ -175,7 +177,10 @@ impl Node {
                 self.note_promise_durable(now, ballot);
                 self.handle_own_promise(now, ballot)
             }
-            Gated::OwnVote(ballot, slot) => self.handle_accepted(now, self.shared.me, ballot, &[slot]),
+            Gated::OwnVote(ballot, slot) => {
+                self.note_own_vote_durable(ballot, slot);
+                self.handle_accepted(now, self.shared.me, ballot, &[slot]);
+            }
             Gated::Snapshot(slot) => self.snapshots.note_durable(slot),
             Gated::Lease(span) => self.leases.note_durable(span),
             Gated::Decided => self.finish_wal_recovery(),

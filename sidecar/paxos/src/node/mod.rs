@@ -61,6 +61,7 @@ pub struct Node {
     /// The highest promised ballot; this member answers no lower one. It is durable before any response is sent.
     promised: Ballot,
     records: acceptor::records::SlotRecords,
+    vote_pairs: learner::vote_pairs::VotePairs,
     decode_cache: acceptor::decode_cache::DecodeCache,
     /// Damaged records of applied slots, which are fetched again from other members.
     record_repair: learner::record_repair::RecordRepair,
@@ -118,6 +119,7 @@ impl Node {
             undecided: None,
             promised: disk.promised,
             records: acceptor::records::SlotRecords::default(),
+            vote_pairs: learner::vote_pairs::VotePairs::default(),
             decode_cache: acceptor::decode_cache::DecodeCache::default(),
             record_repair: learner::record_repair::RecordRepair::default(),
             views: acceptor::views::Views::default(),

@@ -82,10 +82,10 @@ fn message(message: &Message) -> String {
             other => format!("{request:?} {other:?}"),
         },
         Message::ReadPointRequest(ReadPointRequest { ballot, .. }) => format!("under {ballot:?}"),
-        Message::ReadPoint(ReadPoint { slot: Some(slot), .. }) => format!("at {slot:?}"),
+        Message::ReadPoint(ReadPoint { slot: Some(slot), .. }) => format!("at {slot:?}{}", voted(message)),
         Message::ReadPoint(ReadPoint { slot: None, .. }) => "refused".into(),
         Message::Watermark(watermark) => {
-            format!("{:?} chosen {:?}", watermark.ballot, watermark.chosen_through)
+            format!("{:?} chosen {:?}{}", watermark.ballot, watermark.chosen_through, voted(message))
         }
         Message::LeaderTransfer(LeaderTransfer { ballot, .. }) => format!("{ballot:?}"),
         Message::Retire(Retire { version, slot, .. }) => format!("version {version} by {slot:?}"),
@@ -252,4 +252,8 @@ fn notice(notice: &Notice) -> String {
         Notice::Quarantined(why) => format!("quarantined: {why}"),
         other => format!("{other:?}"),
     }
+}
+
+fn voted(message: &Message) -> String {
+    message.announced_vote().map(|slot| format!(" voted {slot:?}")).unwrap_or_default()
 }

@@ -33,6 +33,7 @@ mod successors;
 mod timing;
 mod undecided;
 mod unreadable;
+mod vote_pairs;
 mod watermarks;
 
 use crate::common::lab::{Lab, TERM_KEY, accepted, ballot, m};

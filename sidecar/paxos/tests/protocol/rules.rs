@@ -338,7 +338,7 @@ fn read_point_for_an_earlier_incarnation_is_ignored() {
         _ => None,
     });
     let late =
-        ReadPoint { request: requests.unwrap(), slot: Some(lab.status(1).chosen_through), chain: None };
+        ReadPoint { slot: Some(lab.status(1).chosen_through), ..ReadPoint::rejection(requests.unwrap()) };
     lab.messages.clear();
     lab.crash(2);
     lab.restart(2);

@@ -62,11 +62,13 @@ impl OnWire for ReadPointRequest {
     type Wire = peer::ReadPointRequest;
 
     fn to_wire(&self) -> peer::ReadPointRequest {
-        peer::ReadPointRequest { request: self.request.0, ballot: Some(ballot_to_wire(self.ballot)) }
+        let ballot = Some(ballot_to_wire(self.ballot));
+        peer::ReadPointRequest { request: self.request.0, ballot, confirms: self.confirms }
     }
 
     fn from_wire(m: peer::ReadPointRequest) -> Result<ReadPointRequest, Malformed> {
-        Ok(ReadPointRequest { request: RequestId(m.request), ballot: ballot_from_wire(m.ballot)? })
+        let ballot = ballot_from_wire(m.ballot)?;
+        Ok(ReadPointRequest { request: RequestId(m.request), ballot, confirms: m.confirms })
     }
 }
 
@@ -78,6 +80,7 @@ impl OnWire for ReadPoint {
             request: self.request.0,
             slot: self.slot.map(|slot| slot.0),
             chain: self.chain.map(chain_to_wire),
+            voted_through: self.voted_through.map(|slot| slot.0),
         }
     }
 
@@ -86,6 +89,7 @@ impl OnWire for ReadPoint {
             request: RequestId(m.request),
             slot: m.slot.map(slot_from_wire).transpose()?,
             chain: m.chain.as_ref().map(chain_from_wire).transpose()?,
+            voted_through: m.voted_through.map(slot_from_wire).transpose()?,
         })
     }
 }

@@ -145,14 +145,24 @@ mod tests {
                     slots: vec![1, number],
                     wants_watermark: true,
                 }),
-                Wire::Watermark(peer::Watermark { ballot: ballot(1), chosen_through: number }),
+                Wire::Watermark(peer::Watermark {
+                    ballot: ballot(1),
+                    chosen_through: number,
+                    voted_through: None,
+                }),
+                Wire::Watermark(peer::Watermark {
+                    ballot: ballot(1),
+                    chosen_through: 1,
+                    voted_through: Some(number),
+                }),
                 Wire::Heartbeat(peer::Heartbeat {
                     ballot: ballot(1),
                     chosen_through: number,
                     ..Default::default()
                 }),
                 Wire::LearnRequest(peer::LearnRequest { from: number, ..Default::default() }),
-                Wire::ReadPoint(peer::ReadPoint { request: 1, slot: Some(number), chain: None }),
+                Wire::ReadPoint(peer::ReadPoint { request: 1, slot: Some(number), ..Default::default() }),
+                Wire::ReadPoint(peer::ReadPoint { voted_through: Some(number), ..Default::default() }),
                 Wire::Retire(peer::Retire { version: number, slot: 4 }),
             ]
         };

@@ -62,13 +62,18 @@ impl OnWire for Watermark {
     type Wire = peer::Watermark;
 
     fn to_wire(&self) -> peer::Watermark {
-        peer::Watermark { ballot: Some(ballot_to_wire(self.ballot)), chosen_through: self.chosen_through.0 }
+        peer::Watermark {
+            ballot: Some(ballot_to_wire(self.ballot)),
+            chosen_through: self.chosen_through.0,
+            voted_through: self.voted_through.map(|slot| slot.0),
+        }
     }
 
     fn from_wire(m: peer::Watermark) -> Result<Watermark, Malformed> {
         Ok(Watermark {
             ballot: ballot_from_wire(m.ballot)?,
             chosen_through: slot_from_wire(m.chosen_through)?,
+            voted_through: m.voted_through.map(slot_from_wire).transpose()?,
         })
     }
 }

@@ -11,6 +11,7 @@ use crate::messages::{ReadPoint, ReadPointRequest, Watermark};
 use crate::node::Node;
 use crate::node::proposer::read_rounds::Reader;
 use crate::node::shared::Shared;
+use crate::node::shared::latency::UNPACED_REQUESTS;
 use crate::status::MemberState;
 use crate::types::{Ballot, Incarnation, Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -27,6 +28,22 @@ struct PointRequest {
     ballot: Ballot,
 }
 
+/// A read point, with the ballot of the leader that named it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Point {
+    ballot: Ballot,
+    slot: Slot,
+}
+
+impl Point {
+    /// Whether this member has applied all that the point covers. The slot may be one that was only announced, and that a
+    /// later leader's idle log never reaches. But the LeaderStart of that leader follows everything that was acknowledged.
+    fn is_applied(self, shared: &Shared) -> bool {
+        inject!(ReadWaitsForVoidSlot, return self.slot <= shared.chosen_through);
+        self.slot <= shared.chosen_through || self.ballot < shared.state().highest_ballot()
+    }
+}
+
 /// Reads of this member's own clients.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
@@ -40,13 +57,15 @@ pub(crate) struct Reads {
     /// When a request or a round is due that waits for [`Shared::pipelining_interval`].
     pub(crate) deadline: Option<Instant>,
     /// Reads that wait until their read point is applied, in the order of the points and by request.
-    ready_at: BTreeSet<(Slot, RequestId)>,
-    points: BTreeMap<RequestId, Slot>,
+    ready_at: BTreeSet<(Point, RequestId)>,
+    points: BTreeMap<RequestId, Point>,
     last_request: u64,
     /// Number of read points that were answered under a lease, without a heartbeat round.
     pub(crate) under_lease: u64,
     /// The newest read point and when it was requested, for reads of bounded staleness.
-    known: Option<(Slot, Instant)>,
+    known: Option<(Point, Instant)>,
+    /// The newest earlier point that was applied. It serves while `known` waits for a vote, which a hung disk never gives.
+    known_applied: Option<(Point, Instant)>,
 }
 
 impl Reads {
@@ -59,9 +78,8 @@ impl Reads {
 
     fn add(&mut self, shared: &mut Shared, now: Instant, request: RequestId, consistency: Consistency) {
         if let Consistency::StaleBounded(bound) = consistency
-            && let Some((point, requested_at)) = self.known
+            && let Some((point, requested_at)) = self.newest_applied_point(shared)
             && now.since(requested_at) <= bound
-            && point <= shared.chosen_through
         {
             // The leader read this point after it was requested. Only this member's clock is needed to tell
             // how long ago that was.
@@ -72,6 +90,10 @@ impl Reads {
         let next_request = RequestId(self.last_request + 1);
         self.waiting.insert((next_request, request));
         self.first_requests.insert(request, next_request);
+    }
+
+    fn newest_applied_point(&self, shared: &Shared) -> Option<(Point, Instant)> {
+        self.known.filter(|(point, _)| point.is_applied(shared)).or(self.known_applied)
     }
 
     /// When to ask `leader` for a read point; `None` if no read waits.
@@ -90,6 +112,9 @@ impl Reads {
         };
         if newest.id < *needed {
             // A read has arrived since the newest request, and needs another one.
+            if self.outstanding.len() < UNPACED_REQUESTS {
+                return Some(now);
+            }
             return Some(newest.sent.after(shared.pipelining_interval(round_trip)));
         }
         // The leader needs a round trip of its own before it responds. This member's own request cannot be lost.
@@ -109,8 +134,11 @@ impl Reads {
         id
     }
 
-    /// Makes the reads that arrived before the request `id` was sent wait until `point` is applied.
-    pub(crate) fn note_read_point(&mut self, shared: &mut Shared, id: RequestId, point: Slot) {
+    /// Makes the reads that arrived before the request `id` was sent wait until `slot`, which the leader under
+    /// `ballot` has named, is applied.
+    pub(crate) fn note_read_point(&mut self, shared: &mut Shared, id: RequestId, ballot: Ballot, slot: Slot) {
+        let point = Point { ballot, slot };
+        self.known_applied = self.newest_applied_point(shared);
         while let Some(request) = self.outstanding.pop_front_if(|request| request.id <= id) {
             self.known = Some((point, request.sent));
         }
@@ -129,7 +157,7 @@ impl Reads {
         self.deadline = Some(self.deadline.map_or(due, |deadline| deadline.min(due)));
     }
 
-    fn wait_for(&mut self, point: Slot, request: RequestId) {
+    fn wait_for(&mut self, point: Point, request: RequestId) {
         self.ready_at.insert((point, request));
         self.points.insert(request, point);
     }
@@ -144,7 +172,7 @@ impl Reads {
         }
         let index = shared.last_index();
         while let Some(&(point, request)) = self.ready_at.first()
-            && point <= shared.chosen_through
+            && point.is_applied(shared)
         {
             self.ready_at.pop_first();
             self.points.remove(&request);
@@ -203,10 +231,11 @@ impl Node {
             self.reads.rejected = self.reads.outstanding.remove(position);
             return;
         };
-        self.reads.note_read_point(&mut self.shared, reply.request, slot);
-        // A leader answers only under the requested ballot, with the end of its chosen prefix. Under a lease, no heartbeat
-        // round has brought that here.
-        self.handle_watermark(from, Watermark { ballot, chosen_through: slot });
+        let voted_through = reply.voted_through;
+        self.reads.note_read_point(&mut self.shared, reply.request, ballot, voted_through.unwrap_or(slot));
+        // A leader answers only under the requested ballot, with the end of its chosen prefix. Without a heartbeat
+        // round, nothing else has brought that here.
+        self.handle_watermark(from, Watermark { ballot, chosen_through: slot, voted_through });
     }
 
     /// Sends waiting reads to the leader: all that have arrived share one request or round.
@@ -227,7 +256,8 @@ impl Node {
     fn request_read_point(&mut self, now: Instant, leader: Ballot) {
         if leader.member != self.shared.me {
             let request = self.reads.begin_request(now, leader);
-            return self.shared.send(leader.member, ReadPointRequest { request, ballot: leader });
+            let confirms = self.is_active() && self.promised <= leader;
+            return self.shared.send(leader.member, ReadPointRequest { request, ballot: leader, confirms });
         }
         let leased = self.has_lease(now) && !self.is_chain_disputed();
         let Some(proposer) = &mut self.proposer else { return };
@@ -235,12 +265,12 @@ impl Node {
             return;
         }
         let request = self.reads.begin_request(now, leader);
-        let point = self.shared.chosen_through;
+        let point = proposer.read_point(self.shared.chosen_through);
         if leased {
             // The lease was checked after the reads arrived, so no other leader can have got anything chosen
             // by now.
             self.reads.under_lease += 1;
-            self.reads.note_read_point(&mut self.shared, request, point);
+            self.reads.note_read_point(&mut self.shared, request, leader, point);
         } else {
             proposer.queue_read(point, Reader::Own(request));
         }

@@ -237,7 +237,8 @@ impl Node {
             return true;
         }
         // A newer process has greeted this member, and its disk may lack what this message vouches for.
-        message.is_gated() && self.handshake.successors.pending_nonce(from, counters.incarnation).is_some()
+        message.vouches_for_write()
+            && self.handshake.successors.pending_nonce(from, counters.incarnation).is_some()
     }
 
     /// Records the sender's counters, if it has passed its handshake: until then it may be a copy of a member that

@@ -4,6 +4,7 @@ pub(crate) mod catch_up;
 pub(crate) mod catch_up_rate;
 pub(crate) mod record_repair;
 pub(crate) mod snapshots;
+pub(crate) mod vote_pairs;
 pub(crate) mod window;
 
 use super::Node;

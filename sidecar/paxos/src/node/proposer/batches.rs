@@ -182,6 +182,11 @@ impl Node {
         // batches, and its advance of log time would be lost.
         let proposer = self.proposer.as_mut()?;
         proposer.terms.note_proposed(slot, terms);
+        for group in groups_in(commands) {
+            if let Some(pipeline) = proposer.pipelines.get_mut(&group[0].origin.member) {
+                pipeline.watermarks.note_command(slot);
+            }
+        }
         proposer.last_batch_at = Some(now);
         Some(bytes)
     }

@@ -8,7 +8,7 @@ use crate::node::Node;
 use crate::node::shared::Shared;
 use crate::status::MemberState;
 use crate::storage::Write;
-use crate::types::{Index, Instant, MemberId, RequestId, Slot};
+use crate::types::{Index, Instant, MemberId, Slot};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
@@ -85,18 +85,12 @@ impl Node {
         compared
     }
 
-    /// Sends a read point with this leader's chain there.
-    pub(crate) fn send_read_point(&mut self, to: MemberId, request: RequestId, slot: Slot) {
-        let chain = self.shared.chains.at(slot);
-        self.shared.send(to, ReadPoint { request, slot: Some(slot), chain });
-    }
-
     /// Returns the read point, or a rejection if its chain cannot be compared, so that a newer one is requested.
     pub(crate) fn verify_read_point(&mut self, point: ReadPoint) -> ReadPoint {
         if let Some(chain) = point.chain
             && !self.check_leader_chain(chain)
         {
-            return ReadPoint { slot: None, chain: None, ..point };
+            return ReadPoint::rejection(point.request);
         }
         point
     }

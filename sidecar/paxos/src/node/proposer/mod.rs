@@ -93,6 +93,10 @@ pub(crate) struct Proposer {
     /// When recent heartbeats were sent.
     pub(crate) sent: SentHeartbeats,
     pub(crate) reads: LeaderReads,
+    /// This leader's own votes are durable up to this slot.
+    voted_through: Slot,
+    /// The last of those votes that was announced to any follower, which may have acknowledged the slot since.
+    announced: Slot,
     /// A configuration entry that is proposed or waiting to be.
     pub(crate) pending_change: Option<super::membership::PendingChange>,
     pub(crate) housekeeping: Housekeeping,
@@ -138,6 +142,8 @@ impl Proposer {
             sequence: 0,
             sent: SentHeartbeats::new(),
             reads: LeaderReads::default(),
+            voted_through: Slot(0),
+            announced: Slot(0),
             pending_change: None,
             housekeeping: Housekeeping::default(),
             last_batch_at: None,

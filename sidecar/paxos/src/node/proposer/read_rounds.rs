@@ -1,10 +1,12 @@
 //! The leader's side of linearizable reads: a heartbeat round confirms the read points of all reads that arrived before
-//! it began (ReadIndex; docs: design/protocol.md, "Leases and reads").
+//! it began (ReadIndex; docs: design/protocol.md, "Leases and reads"). Where the leader and one follower are a quorum, that
+//! follower's request is its own confirmation, and needs no round.
 
 use super::Proposer;
 use crate::log::Configuration;
 use crate::messages::{ReadPoint, ReadPointRequest};
 use crate::node::Node;
+use crate::node::shared::latency::UNPACED_REQUESTS;
 use crate::types::{Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -35,10 +37,14 @@ impl Reader {
 pub(crate) struct LeaderReads(VecDeque<(u64, Slot, Reader)>);
 
 impl LeaderReads {
-    /// Removes the reads that the heartbeat `confirmed` confirms.
-    fn take_confirmed(&mut self, confirmed: u64) -> Vec<(Slot, Reader)> {
+    /// Removes the reads that the heartbeat `confirmed` confirms, as far as their points are chosen. A follower takes a
+    /// read point as a watermark.
+    fn take_confirmed(&mut self, confirmed: u64, chosen_through: Slot) -> Vec<(Slot, Reader)> {
+        inject!(OpenSlotAsWatermark, chosen_through = Slot(u64::MAX));
         let mut ready = Vec::new();
-        while let Some((_, point, reader)) = self.0.pop_front_if(|(first, _, _)| *first <= confirmed) {
+        while let Some((_, point, reader)) =
+            self.0.pop_front_if(|(first, point, _)| *first <= confirmed && *point <= chosen_through)
+        {
             ready.push((point, reader));
         }
         ready
@@ -61,6 +67,13 @@ impl Proposer {
     pub(crate) fn can_serve_reads(&self) -> bool {
         inject!(ReadBeforeStart, return true);
         self.is_serving()
+    }
+
+    /// The slot that covers everything that any member may have acknowledged. A follower acknowledges an announced slot
+    /// before this leader knows that it is chosen.
+    pub(crate) fn read_point(&self, chosen_through: Slot) -> Slot {
+        inject!(ReadPointIgnoresAnnouncement, return chosen_through);
+        chosen_through.max(self.announced)
     }
 
     pub(crate) fn queue_read(&mut self, point: Slot, reader: Reader) {
@@ -106,22 +119,41 @@ impl Node {
         &mut self,
         now: Instant,
         from: MemberId,
-        ReadPointRequest { request, ballot }: ReadPointRequest,
+        ReadPointRequest { request, ballot, confirms }: ReadPointRequest,
     ) {
-        let leased = self.has_lease(now) && !self.is_chain_disputed();
-        let point = self.shared.chosen_through;
-        let ready = |proposer: &&mut Proposer| proposer.ballot == ballot && proposer.can_serve_reads();
-        match self.proposer.as_mut().filter(ready) {
-            None => self.shared.send(from, ReadPoint { request, slot: None, chain: None }),
-            Some(_) if leased => {
+        let is_ready = |proposer: &&Proposer| proposer.ballot == ballot && proposer.can_serve_reads();
+        let Some(proposer) = self.proposer.as_ref().filter(is_ready) else {
+            return self.shared.send(from, ReadPoint::rejection(request));
+        };
+        let point = proposer.read_point(self.shared.chosen_through);
+        if !self.is_chain_disputed() {
+            // Only a sender that confirms knows how to wait for a point that is not chosen.
+            if self.has_lease(now) && (confirms || point == self.shared.chosen_through) {
                 self.reads.under_lease += 1;
-                self.send_read_point(from, request, point);
+                return self.send_read_point(from, request, point);
             }
-            Some(proposer) => {
-                proposer.queue_read(point, Reader::Peer(from, request));
-                self.confirm_reads(now);
+            // Each of the two was still at this ballot after the reads arrived, and every phase 1 includes one of them. So
+            // no higher ballot had chosen anything by then.
+            if confirms && self.shared.is_quorum_with(from) {
+                return self.send_read_point(from, request, point);
             }
         }
+        if let Some(proposer) = &mut self.proposer {
+            proposer.queue_read(point, Reader::Peer(from, request));
+        }
+        self.confirm_reads(now);
+    }
+
+    /// Sends a read point: its chosen part with this leader's chain there, and the announced vote beyond that.
+    fn send_read_point(&mut self, to: MemberId, request: RequestId, point: Slot) {
+        let slot = point.min(self.shared.chosen_through);
+        inject!(OpenSlotAsWatermark, slot = point);
+        let voted_through = (point > slot).then_some(point);
+        if let (Some(open), Some(pipeline)) = (voted_through, self.pipeline_mut(to)) {
+            pipeline.watermarks.note_awaited(open);
+        }
+        let chain = self.shared.chains.at(slot);
+        self.shared.send(to, ReadPoint { request, slot: Some(slot), chain, voted_through });
     }
 
     /// Answers reads whose round a quorum has confirmed, and starts the next round if needed.
@@ -135,12 +167,17 @@ impl Node {
         let confirmed = proposer.confirmed_round(self.shared.me, configuration);
         // While chains differ, this leader's log may be the wrong one.
         let disputed = proposer.diverged_since.is_some();
-        let ready = if disputed { Vec::new() } else { proposer.reads.take_confirmed(confirmed) };
+        let (ballot, chosen_through) = (proposer.ballot, self.shared.chosen_through);
+        let ready =
+            if disputed { Vec::new() } else { proposer.reads.take_confirmed(confirmed, chosen_through) };
         if proposer.reads.needs_round(proposer.sequence) {
-            let in_flight = disputed || proposer.reads.is_round_in_flight(confirmed, proposer.sequence);
-            // While a round is in flight, the next one waits a little, so that more reads share it.
+            let is_busy = proposer.reads.is_round_in_flight(confirmed, proposer.sequence)
+                && proposer.sequence - confirmed >= UNPACED_REQUESTS as u64;
+            // While several rounds are in flight, the next one waits a little, so that more reads share it.
             let mut due = now;
-            if in_flight && let Some((_, (last_sent, _))) = proposer.sent.last_key_value() {
+            if (disputed || is_busy)
+                && let Some((_, (last_sent, _))) = proposer.sent.last_key_value()
+            {
                 let interval = self.shared.pipelining_interval(self.shared.latency.longest_round_trip());
                 due = last_sent.after(interval);
             }
@@ -152,7 +189,7 @@ impl Node {
         }
         for (point, reader) in ready {
             match reader {
-                Reader::Own(request) => self.reads.note_read_point(&mut self.shared, request, point),
+                Reader::Own(request) => self.reads.note_read_point(&mut self.shared, request, ballot, point),
                 Reader::Peer(to, request) => self.send_read_point(to, request, point),
             }
         }
@@ -168,7 +205,7 @@ impl Node {
             }
         }
         for (to, request) in peers {
-            self.shared.send(to, ReadPoint { request, slot: None, chain: None });
+            self.shared.send(to, ReadPoint::rejection(request));
         }
     }
 }

@@ -9,6 +9,10 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+/// This many requests or rounds for reads may be in flight before [`Shared::pipelining_interval`] applies. With only one, a
+/// read on a LAN would often wait for a response that cannot serve it.
+pub(crate) const UNPACED_REQUESTS: usize = 4;
+
 /// The round trip is the median of this many samples, so that one late response changes nothing.
 const SAMPLES: usize = 3;
 /// A longer sample measures a pause of a process, and not a link.
@@ -155,8 +159,8 @@ impl Shared {
         3 * self.settings().heartbeat + 2 * self.latency.round_trip(peer) + self.transit_time(bytes)
     }
 
-    /// The least time between two requests or rounds for reads while an earlier one is in flight. It adds a thirty-second of a
-    /// round trip to the average read. On a LAN the response comes sooner, and so each request serves as many reads as it can.
+    /// The least time between two requests or rounds for reads while [`UNPACED_REQUESTS`] are in flight. It adds a
+    /// thirty-second of a round trip to the average read. On a LAN the next response comes sooner.
     pub(crate) fn pipelining_interval(&self, round_trip: Duration) -> Duration {
         (round_trip / 16).max(self.settings().heartbeat / 20)
     }

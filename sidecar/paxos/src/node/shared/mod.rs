@@ -123,6 +123,14 @@ impl Shared {
         2 * self.state().configurations().alpha() + 64
     }
 
+    /// Whether this member and `peer` are a quorum for the next slot, while no other configuration is pending.
+    pub(crate) fn is_quorum_with(&self, peer: MemberId) -> bool {
+        inject!(AnyPairIsQuorum, return true);
+        let latest = self.state().configurations().latest();
+        let voters = usize::from(latest.is_voter(self.me)) + usize::from(latest.is_voter(peer));
+        latest.effective_from <= self.chosen_through.next() && voters >= latest.quorum()
+    }
+
     /// Whether so much waits for the disk that no more records may be fetched.
     pub(crate) fn has_learn_backlog(&self) -> bool {
         self.disk.memory_bytes(&self.bounds) > self.bounds.learn_backlog

@@ -5,7 +5,7 @@ use crate::invariants::chosen::Chosen;
 use crate::member::Member;
 use crate::violation::{Violation, violation};
 use synod_paxos::messages::{Accepted, Prepare, Promise, Welcome};
-use synod_paxos::{ClusterId, MemberId, Message, Slot, SlotRecord};
+use synod_paxos::{Ballot, ClusterId, MemberId, Message, Slot, SlotRecord};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Checks a message when it leaves the member with this disk.
@@ -29,30 +29,38 @@ pub fn check(
             )
         }
         Message::Accepted(Accepted { ballot, slots, .. }) => {
-            let trimmed = disk.state().trim_through;
-            // Records that were damaged or lost later had been on the disk, and a chosen value is chosen under
-            // every ballot.
-            let lower = |record: &SlotRecord| {
-                let settled = record.chosen || chosen.value(record.slot) == Some(xxh3_64(&record.value));
-                record.ballot < *ballot && !settled && record.is_intact(cluster)
-            };
-            let less = |slot: &Slot| match disk.records().get(slot) {
-                Some(record) => lower(record),
-                None => !disk.damaged_slots().contains(slot),
-            };
-            let missing = slots.iter().find(|slot| **slot > trimmed && less(slot));
-            match missing {
-                Some(slot) => violation(
-                    "state is durable before it is sent",
-                    format!(
-                        "accepted {slot:?} under {ballot:?}, the disk has {:?}",
-                        disk.records().get(slot)
-                    ),
-                ),
-                None => Ok(()),
-            }
+            check_votes(disk, cluster, chosen, *ballot, slots)
         }
-        _ => Ok(()),
+        // Only a leader announces a vote, and it has promised exactly its own ballot.
+        _ => check_votes(disk, cluster, chosen, promised, message.announced_vote().as_slice()),
+    }
+}
+
+fn check_votes(
+    disk: &SimDisk,
+    cluster: ClusterId,
+    chosen: &Chosen,
+    ballot: Ballot,
+    slots: &[Slot],
+) -> Result<(), Violation> {
+    let trimmed = disk.state().trim_through;
+    // Records that were damaged or lost later had been on the disk, and a chosen value is chosen under
+    // every ballot.
+    let lower = |record: &SlotRecord| {
+        let settled = record.chosen || chosen.value(record.slot) == Some(xxh3_64(&record.value));
+        record.ballot < ballot && !settled && record.is_intact(cluster)
+    };
+    let less = |slot: &Slot| match disk.records().get(slot) {
+        Some(record) => lower(record),
+        None => !disk.damaged_slots().contains(slot),
+    };
+    let missing = slots.iter().find(|slot| **slot > trimmed && less(slot));
+    match missing {
+        Some(slot) => violation(
+            "state is durable before it is sent",
+            format!("accepted {slot:?} under {ballot:?}, the disk has {:?}", disk.records().get(slot)),
+        ),
+        None => Ok(()),
     }
 }
 
@@ -87,7 +95,7 @@ pub fn check_blocked(member: &Member, message: &Message) -> Result<(), Violation
 /// # Errors
 /// Returns a violation if it participates.
 pub fn check_rolled_back(member: MemberId, message: &Message) -> Result<(), Violation> {
-    let participates = message.is_gated()
+    let participates = message.vouches_for_write()
         || matches!(message, Message::Accept(_) | Message::Heartbeat(_) | Message::HeartbeatReply(_));
     match participates {
         true => violation("a rolled-back disk never votes", format!("{member:?} sends {message:?}")),
