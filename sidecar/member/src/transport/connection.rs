@@ -1,6 +1,6 @@
 //! One outgoing connection to a peer: TCP, TLS and HTTP/2.
 
-use super::timeouts::KeepAlive;
+use super::timeouts::{KeepAlive, Packets};
 use super::{Context, WINDOW_BYTES};
 use hyper_util::rt::TokioIo;
 use rustix::net::sockopt;
@@ -19,16 +19,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Bytes in a TCP segment of [`Packets::Small`]. With all headers it fits the smallest MTU of IPv6, also inside a tunnel.
 const SMALL_SEGMENT_BYTES: u32 = 1_024;
-
-/// The size of a connection's packets, in both directions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Packets {
-    /// As large as the interface's MTU allows.
-    #[default]
-    Full,
-    /// For a path that drops larger ones without a word, because of a wrong MTU.
-    Small,
-}
 
 trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 

@@ -1,10 +1,10 @@
 //! The outgoing side: one task for each address, which keeps three streams to the member at that address.
 
-use super::connection::{Packets, connect_peer, open_channel};
+use super::connection::{connect_peer, open_channel};
 use super::link::{Frames, Lanes, Link};
 use super::port_probe::is_refused;
 use super::resolver::{Resolved, Resolver};
-use super::timeouts::{KeepAlive, Timeouts};
+use super::timeouts::{KeepAlive, Packets, Timeouts};
 use super::{Contact, Context, GreetingError, LinkedPeer, PeerSource, check_greeting};
 use crate::replica::driver::{Command, Identity, Link as _};
 use futures::{Stream, StreamExt};

@@ -157,7 +157,7 @@ struct LinkedPeer {
     process: u64,
     /// The timeouts of the control connection.
     keep_alive: KeepAlive,
-    packets: connection::Packets,
+    packets: timeouts::Packets,
 }
 
 /// State that dialling and accepting share.

@@ -1,7 +1,8 @@
 //! Finds out whether anything still listens where a connection to a peer broke: a killed process resets its
 //! connections and refuses new ones at once, while a lost node or a cut link does not respond at all.
 
-use super::connection::{Packets, connect_tcp};
+use super::connection::connect_tcp;
+use super::timeouts::Packets;
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;

@@ -2,7 +2,6 @@
 //! enough: queues, packet loss and a starved process do not show in the round trip of an idle path (docs: reference/settings.md,
 //! "How timeouts adapt").
 
-use super::connection::Packets;
 use std::time::Duration;
 
 /// Timeout of the TLS handshake and the greetings together, at first and at most.
@@ -39,6 +38,16 @@ impl KeepAlive {
     pub(super) fn for_values(self) -> KeepAlive {
         KeepAlive { interval: Duration::from_secs(1), timeout: BULK_PING_TIMEOUT, stall: self.stall }
     }
+}
+
+/// The size of a connection's packets, in both directions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Packets {
+    /// As large as the interface's MTU allows.
+    #[default]
+    Full,
+    /// For a path that drops larger ones without a word, because of a wrong MTU.
+    Small,
 }
 
 /// What the earlier attempts at an address have shown.
