@@ -8,6 +8,13 @@ use std::collections::BTreeSet;
 const BASELINE: &str = include_str!("baseline-crd.yaml");
 const CURRENT: &str = include_str!("../../manifests/crd.yaml");
 
+/// Conditions of old rules, each with the weaker condition that has replaced it. The test cannot prove that one CEL expression
+/// implies another, so a reviewer must.
+const WEAKENED: [(&str, &str); 2] = [
+    ("(m.name != 'data' && !m.name.startsWith('synod-'))", "!m.name.startsWith('synod-')"),
+    ("(v.name != 'data' && !v.name.startsWith('synod-'))", "!v.name.startsWith('synod-')"),
+];
+
 fn parse(text: &str) -> Vec<Value> {
     let documents = serde_yaml::Deserializer::from_str(text);
     documents.map(|document| Value::deserialize(document).unwrap()).filter(Value::is_object).collect()
@@ -31,13 +38,18 @@ fn is_at_most(low: &Value, high: &Value) -> bool {
     low.as_f64().zip(high.as_f64()).is_some_and(|(low, high)| low <= high)
 }
 
-/// Whether a validation rule holds for every old object: it is an old rule, or begins with `!has(self.FIELD) ||` for a new
-/// field without a default.
+fn weakened(rule: &str) -> String {
+    WEAKENED.iter().fold(rule.to_owned(), |rule, (old, new)| rule.replace(old, new))
+}
+
+/// Whether a validation rule holds for every old object: it is an old rule, perhaps [weakened](WEAKENED), or begins with
+/// `!has(self.FIELD) ||` for a new field without a default.
 fn is_compatible_rule(rule: &Value, old: &Value, new: &Value) -> bool {
-    if items(&old["x-kubernetes-validations"]).iter().any(|known| known["rule"] == rule["rule"]) {
+    let text = rule["rule"].as_str().unwrap_or_default();
+    let mut known = items(&old["x-kubernetes-validations"]).iter().filter_map(|known| known["rule"].as_str());
+    if known.any(|known| known == text || weakened(known) == text) {
         return true;
     }
-    let text = rule["rule"].as_str().unwrap_or_default();
     let Some((field, rest)) = text.strip_prefix("!has(self.").and_then(|text| text.split_once(") ||")) else {
         return false;
     };
