@@ -190,9 +190,8 @@ async fn every_member_serves_although_large_packets_vanish_at_the_leader() {
     // Four times what a new connection should take.
     testbed.deadline = Duration::from_secs(40);
     testbed.router.set_largest_packet(leader, 1_400);
-    for member in &testbed.cluster.members {
-        let large = || async { member.client().append(vec![7; 20_000]).await };
-        tokio::time::timeout(testbed.deadline, crate::common::until("a large append", large)).await.unwrap();
+    for member in THREE {
+        workload.expect_append(&testbed, member, 20_000).await;
     }
     workload.expect_progress(&testbed, &THREE).await;
     workload.finish(&testbed, &THREE).await;

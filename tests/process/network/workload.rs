@@ -113,6 +113,21 @@ impl Workload {
         tokio::time::timeout(testbed.deadline, requests).await.expect("the client's requests succeed");
     }
 
+    /// Repeats an append of this size at a member until one succeeds. Call it only once for each member.
+    pub(super) async fn expect_append(&self, testbed: &Testbed, member: usize, entry_bytes: usize) {
+        let client = testbed.client(member);
+        let attempts = async {
+            for number in 0.. {
+                let entry = entry(usize::MAX - 1 - member, number, entry_bytes);
+                if self.history.append(&client, entry, AppendOptions::default()).await.is_ok() {
+                    return;
+                }
+                tokio::time::sleep(INTERVAL).await;
+            }
+        };
+        tokio::time::timeout(testbed.deadline, attempts).await.expect("an append succeeds");
+    }
+
     /// Waits until another member leads, and checks that the former leader does not take over again.
     pub(super) async fn expect_handover(&self, testbed: &Testbed, former: usize, others: &[usize]) {
         let check = async || match testbed.leadership().await {
