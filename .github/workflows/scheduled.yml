@@ -32,6 +32,7 @@ jobs:
           - suite NAME=install
           - suite NAME=upgrade
           - suite NAME=backup
+          - suite NAME=archive
           - suite NAME=streams
           - suite NAME=network
           - suite NAME=judges

@@ -45,6 +45,8 @@ pub(crate) enum Suite {
     Upgrade,
     /// Backup and restore with real S3 servers and failing stores
     Backup,
+    /// The restore of an archive of a million objects
+    Archive,
     /// Conditions, keys and queues under faults, and an outside suite for DCB stores
     Streams,
     /// Real processes on slow disks, distant links and gray failures
