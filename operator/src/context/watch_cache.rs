@@ -32,6 +32,10 @@ struct ChangeCounts {
     counts: BTreeMap<(String, String), u64>,
     /// Hash of what users last specified in each PaxosCluster.
     spec_hash: BTreeMap<(String, String), u64>,
+    /// Changes of the budgets that belong to no log, by namespace. Such a budget may select the pods of any cluster there.
+    other_budgets: BTreeMap<String, u64>,
+    /// The [`stamp`] of each of those budgets, so that a new status does not count.
+    other_budget_stamps: BTreeMap<(String, String), String>,
 }
 
 /// Number of watches that report changes of a cluster: PaxosClusters, StatefulSets, pods, PVCs and budgets.
@@ -112,13 +116,36 @@ impl WatchCache {
         self.count("paxosclusters", scope, event, |cluster| Some(key(cluster)));
     }
 
+    /// Counts an event of the watch of budgets that belong to no log.
+    pub fn count_other_budget<K: ResourceExt>(&self, event: &Event<K>) {
+        let key = |budget: &K| (budget.namespace().unwrap_or_default(), budget.name_any());
+        let ChangeCounts { other_budgets, other_budget_stamps, .. } = &mut *self.change_count.lock();
+        let changed = match event {
+            Event::Init => return,
+            // A budget that was deleted while the watch was interrupted has no event.
+            Event::InitDone => return other_budgets.values_mut().for_each(|count| *count += 1),
+            Event::InitApply(budget) | Event::Apply(budget) => {
+                if other_budget_stamps.insert(key(budget), stamp(budget)) == Some(stamp(budget)) {
+                    return;
+                }
+                budget
+            }
+            Event::Delete(budget) => {
+                other_budget_stamps.remove(&key(budget));
+                budget
+            }
+        };
+        *other_budgets.entry(changed.namespace().unwrap_or_default()).or_default() += 1;
+    }
+
     /// Number of changes reported for a cluster; `None` until every watch has read its list.
     pub fn change_count(&self, namespace: &str, name: &str) -> Option<u64> {
         let change_count = self.change_count.lock();
         let covers = |scope: &str| scope.is_empty() || scope == namespace;
         let complete = change_count.complete.iter().filter(|(_, scope)| covers(scope)).count();
         let count = change_count.counts.get(&(namespace.to_owned(), name.to_owned()));
-        (complete >= WATCH_COUNT).then(|| count.copied().unwrap_or(0))
+        let of_namespace = change_count.other_budgets.get(namespace);
+        (complete >= WATCH_COUNT).then(|| count.unwrap_or(&0) + of_namespace.unwrap_or(&0))
     }
 
     /// Replaces the stale stamp `old`, which a watch has repeated after a newer one, unless the watch has reported another
@@ -209,6 +236,26 @@ mod tests {
         watch_cache.record(Kind::ConfigMap, "", &Event::Delete(map("2")));
         correct();
         assert_eq!(watch_cache.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("absent"));
+    }
+
+    #[test]
+    fn budget_of_another_application_is_a_change_of_each_cluster_in_its_namespace() {
+        let watch_cache = WatchCache::default();
+        for plural in ["a", "b", "c", "d", "e"] {
+            watch_cache.count(plural, "", &Event::<ConfigMap>::InitDone, |_| None);
+        }
+        let events = [
+            (Event::Apply(map("1")), 1),
+            (Event::Apply(map("1")), 1),
+            (Event::Apply(map("2")), 2),
+            (Event::Delete(map("2")), 3),
+            (Event::InitDone, 4),
+        ];
+        for (event, count) in events {
+            watch_cache.count_other_budget(&event);
+            assert_eq!(watch_cache.change_count("ns", "demo"), Some(count));
+            assert_eq!(watch_cache.change_count("elsewhere", "demo"), Some(0));
+        }
     }
 
     #[test]

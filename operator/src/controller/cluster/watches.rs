@@ -70,6 +70,8 @@ pub(crate) async fn run(ctx: Arc<Context>, namespace: Option<String>, stop: watc
             watch_labelled::<PodDisruptionBudget>(&ctx, ns, Some(Kind::PodDisruptionBudget)),
             owning_cluster,
         )
+        // The next poll of each cluster sees the change, so it needs no trigger.
+        .watches_stream(watch_other_budgets(&ctx, ns), |_| None)
         .graceful_shutdown_on(wait_for_stop(stop))
         .run(reconcile_and_requeue, on_error, ctx)
         .for_each(|result| {
@@ -125,6 +127,19 @@ where
                 });
             }
         })
+        .touched_objects()
+}
+
+/// Changes of the disruption budgets that belong to no log, and may select the pods of one.
+fn watch_other_budgets(
+    ctx: &Arc<Context>,
+    namespace: Option<&str>,
+) -> impl Stream<Item = Result<PartialObjectMeta<PodDisruptionBudget>, watcher::Error>> + Send + use<> {
+    let api: Api<PartialObjectMeta<PodDisruptionBudget>> = scoped_api(ctx, namespace);
+    let ctx = Arc::clone(ctx);
+    watcher(api, watcher::Config::default().labels(&format!("!{LABEL_CLUSTER}")))
+        .default_backoff()
+        .inspect_ok(move |event| ctx.watch_cache.count_other_budget(event))
         .touched_objects()
 }
 

@@ -215,12 +215,14 @@ const GRACEFUL_APPLICATION: &str = r#"
     while true; do work; done"#;
 
 #[test]
-#[ignore = "suite: e2e"]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn socket_works_until_the_application_exits() {
+    let test = Test::new("shutdown");
+    test.install_operator();
+    let curl = synod_cluster::images::readme_image(test.local().layout()).unwrap();
+    let image = test.cluster.load_image(&curl).unwrap();
     let command = ["sh", "-c", GRACEFUL_APPLICATION];
-    let pod =
-        json!({ "containers": [{ "name": "app", "image": "curlimages/curl:8.16.0", "command": command }] });
-    let test = start("shutdown", 4, &pod);
+    release(&test, 4, &json!({ "containers": [{ "name": "app", "image": image, "command": command }] }));
     test.scale(3);
     test.wait("the report of log-3", 60, || (!test.test_entries("log-0").is_empty()).then_some(()));
     assert_eq!(test.test_entries("log-0"), ["log-3 had 0 failures"]);
@@ -259,4 +261,9 @@ fn release_adds_a_claim_and_a_volume_data_despite_a_second_budget() {
     });
     test.wait_log("log", 3);
     assert_eq!(test.members("log"), members);
+
+    test.kubectl(&["delete", "pdb", "own"]);
+    test.wait("the end of the condition", 90, || {
+        (!test.find("paxos", "log")?["status"].to_string().contains("DrainsBlocked")).then_some(())
+    });
 }
