@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A learner serves its socket and counts for no quorum, so stopping it costs no fault tolerance. Below the format level that
-//! has demotions, the voter's pod stops as in a rolling restart, if the others are a quorum. A member without a running
+//! has demotions, the voter's pod stops as in a rolling restart, if all others are up and a quorum. A member without a running
 //! application is removed at once.
 
 use synod_types::Settings;
@@ -27,6 +27,13 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
     if application.is_some_and(|pod| pod.deleting || ordinal >= view.size()) {
         let why = format!("the application in {} is shutting down", view.desired.name.pod(ordinal));
         return Decision::wait(BlockerKind::PodsStopping, why, kind, ordinal);
+    }
+    // One voter is down at a time, so a scale-down that has stopped one must remove it first.
+    if application.is_some()
+        && let Some((stopped, at)) =
+            view.voter_stopped_by_scale_down().filter(|(stopped, _)| *stopped != member)
+    {
+        return remove(view, stopped, at, OperationType::Shrink);
     }
     if let Some(first) = prepare(view, member, ordinal, kind) {
         return first;
@@ -127,7 +134,7 @@ fn stop_application(
 ) -> Option<Step> {
     let is_voter = view.is_voter(member);
     // The disk of a voter must outlive its vote, and a PVC that is being deleted goes with the pod.
-    if is_voter && (!view.has_quorum_while_down(member) || view.is_pvc_terminating(ordinal)) {
+    if is_voter && (!view.can_restart(member) || view.is_pvc_terminating(ordinal)) {
         return None;
     }
     if kind == OperationType::Shrink {
@@ -155,6 +162,19 @@ fn has_restarted(view: &View<'_>, pod: &ObservedPod, operation: Operation) -> bo
 impl<'a> View<'a> {
     fn can_demote(&self) -> bool {
         self.leader.is_some_and(|(_, leader)| leader.format_level >= Settings::DEMOTE_VOTER_LEVEL)
+    }
+
+    /// Whether a voter can be down for a while without being the second one, or costing the quorum.
+    fn can_restart(&self, voter: MemberId) -> bool {
+        self.has_quorum_while_down(voter) && self.voters().iter().all(|other| self.is_participating(*other))
+    }
+
+    /// A voter that is still configured although its ordinal has been scaled away, with that ordinal.
+    fn voter_stopped_by_scale_down(&self) -> Option<(MemberId, u32)> {
+        self.voters().into_iter().find_map(|voter| {
+            let ordinal = *self.member_ordinals.get(&voter)?;
+            self.has_left_with_pod(voter, ordinal).then_some((voter, ordinal))
+        })
     }
 
     /// The pod of a member whose socket works, if an application runs in it.

@@ -57,6 +57,17 @@ fn socket_works_until_the_application_exits_in_a_replacement() {
 }
 
 #[test]
+fn a_replacement_stops_no_second_voter_during_a_scale_down() {
+    let mut s = with_application(5, 12);
+    s.edit(json!({ "replicas": 4 }));
+    s.run_until(|s| s.steps.iter().any(|step| step == "scale 4"));
+    s.declare_lost(1);
+    s.settle();
+    s.assert_ready();
+    assert_eq!(s.steps[..3], ["scale 4", "remove 4", "delete pod 1"]);
+}
+
+#[test]
 fn socket_works_until_the_application_exits_in_a_storage_migration() {
     for (replicas, level) in [(1, 13), (3, 13), (3, 12)] {
         let mut s = with_application(replicas, level);
