@@ -382,7 +382,11 @@ impl Invariants {
         }
         let (_, most) = self.replicas_since(seen.since);
         let retains = self.specs_since(seen.since).all(|s| s["storage"]["whenScaled"] == "Retain");
-        if retains && ordinal(path) >= most && !self.declared.contains(&member) && !disk.quarantined {
+        // The spare of a storage migration needs its ordinal again, as a scale-down that is reverted does.
+        let has_spare =
+            before.objects.get(CLUSTER).is_some_and(|cluster| cluster["status"]["migratingStorage"] == true);
+        let is_scaled_away = ordinal(path) >= most + u64::from(has_spare);
+        if retains && is_scaled_away && !self.declared.contains(&member) && !disk.quarantined {
             self.fail("whenScaled Retain keeps the PVC", path.to_owned());
         }
     }

@@ -10,6 +10,8 @@ use crate::faults::Fault;
 use crate::invariants::is_available;
 use crate::world::ABSENT;
 
+/// Milliseconds in which Kubernetes records the last good revision, also with a slow StatefulSet controller.
+const RECORDING_TIME: i64 = 60_000;
 /// Time after the loss of a pod within which all members but one must run again, in milliseconds.
 const RECOVERY_TIMEOUT: i64 = 240_000;
 
@@ -30,6 +32,10 @@ impl Run {
         let replicas = self.world.spec()["replicas"].as_u64().unwrap_or(0);
         if replicas < 3 || !self.is_converged() || !self.world.random.chance(400) {
             return;
+        }
+        // A log whose Service is rejected never reports Ready, and so cannot say that its last release is complete.
+        if self.nemesis.profile.rejects_service {
+            self.run_until(self.world.now + RECORDING_TIME, false).await;
         }
         let good = self.world.spec().clone();
         let bad = self.world.random.pick(&bad_templates()).cloned();
