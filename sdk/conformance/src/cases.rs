@@ -57,6 +57,8 @@ pub(crate) enum Step {
         fault: String,
         member: String,
     },
+    /// The arguments of a `synod` command, which runs at the leader.
+    AtLeader(Vec<String>),
     /// Options of `synod admin settings`.
     Settings(Map<String, Value>),
     /// The file of `synod admin retention set`.
@@ -126,7 +128,7 @@ fn string_field(value: &Value, key: &str) -> anyhow::Result<String> {
 }
 
 fn parse_step(value: &Value) -> anyhow::Result<Step> {
-    const KEYS: [&str; 13] = [
+    const KEYS: [&str; 14] = [
         "call",
         "args",
         "gives",
@@ -140,6 +142,7 @@ fn parse_step(value: &Value) -> anyhow::Result<Step> {
         "together",
         "wait_ms",
         "access",
+        "at_leader",
     ];
     let step = value.as_object().context("a step is an object")?;
     if let Some(other) = step.keys().find(|key| !KEYS.contains(&key.as_str())) {
@@ -158,6 +161,11 @@ fn parse_step(value: &Value) -> anyhow::Result<Step> {
     }
     if let Some(change) = step.get("access") {
         return Ok(Step::Access(serde_json::from_value(change.clone()).context("`access` is invalid")?));
+    }
+    if let Some(arguments) = step.get("at_leader") {
+        return Ok(Step::AtLeader(
+            serde_json::from_value(arguments.clone()).context("`at_leader` is a list of texts")?,
+        ));
     }
     if let Some(retention) = step.get("retention") {
         return Ok(Step::Retention(retention.clone()));

@@ -88,6 +88,12 @@ impl Cluster {
         Ok(String::from_utf8(output.stdout)?)
     }
 
+    /// Runs a command at the leader, so that it works while the adapter's member is cut off.
+    pub(crate) fn run_at_leader(&self, arguments: &[String]) -> anyhow::Result<()> {
+        let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
+        self.run(&arguments, self.dev.socket(self.leader()?)).map(drop)
+    }
+
     /// A member's status; `None` if it does not respond.
     pub(crate) fn status(&self, member: usize) -> Option<Value> {
         let text = self.run(&["status", "-o", "json"], self.dev.socket(member)).ok()?;

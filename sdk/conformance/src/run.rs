@@ -98,6 +98,7 @@ fn run_step(
         Step::Until(steps) => return retry_steps(steps, cluster, adapter, names),
         Step::Together(_) | Step::Call(_) => {}
         Step::Fault { fault, member } => return cluster.inject_fault(fault, member),
+        Step::AtLeader(arguments) => return cluster.run_at_leader(arguments),
         Step::Retention(retention) => return cluster.set_retention(retention),
         Step::Settings(options) => return cluster.set(options),
         Step::Access(change) => return cluster.change_access(change),
@@ -132,6 +133,7 @@ fn send(
             Ok(())
         }
         Step::Fault { fault, member } => cluster.inject_fault(fault, member),
+        Step::AtLeader(arguments) => cluster.run_at_leader(arguments),
         Step::Retention(retention) => cluster.set_retention(retention),
         Step::Settings(options) => cluster.set(options),
         Step::Access(change) => cluster.change_access(change),

@@ -87,8 +87,9 @@ func (a Aggregate[S]) evolveAll(result Snapshot[S], found matches) (_ Snapshot[S
 // comes first, it decides again until the timeout, so decide must have no side effects. The snapshot is as in
 // [Aggregate.Fold], and the options are those of an append without a condition.
 //
-// A client's calls for one stream take turns. Without a snapshot, the client remembers the stream's entries, so decide may
-// first get an earlier state; its result counts only if that state proves to be current. See [WithDecideCacheBytes].
+// A client's calls for one stream take turns. Without a snapshot, decide first gets the state that the client's own member
+// has, which may be out of date; its result counts only if that state proves to be current.
+// See [WithDecideCacheBytes].
 //
 // [WithKey] names the command. If an append has used the key, decide is not called, and the result has that append's indexes
 // as a duplicate.

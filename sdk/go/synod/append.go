@@ -3,6 +3,7 @@ package synod
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -162,18 +163,11 @@ func (c *Client) Append(ctx context.Context, payload []byte, options ...AppendOp
 // AppendMany appends entries that get consecutive indexes: all of them or none. Together they have at most 1 MiB, and
 // there are at most 4,096.
 func (c *Client) AppendMany(ctx context.Context, entries []NewEntry, options ...AppendOption) (Appended, error) {
-	appended, _, err := c.appendAndWait(ctx, entries, options)
-	return appended, err
-}
-
-// appendAndWait also returns the stored entries of an append with a state token.
-func (c *Client) appendAndWait(ctx context.Context, entries []NewEntry, options []AppendOption) (Appended, []*synodpb.Entry, error) {
 	pending, task := c.begin(ctx, entries, options)
 	if task != nil {
 		task()
 	}
-	appended, err := pending.Wait()
-	return appended, pending.stored, err
+	return pending.Wait()
 }
 
 // Submit begins an append and returns at once, so that one goroutine can have many in flight. They are in the log in the
@@ -218,7 +212,6 @@ type Pending struct {
 	done     chan struct{}
 	once     sync.Once
 	appended Appended
-	stored   []*synodpb.Entry
 	err      error
 	cancel   context.CancelFunc
 	// deadline is when the member should respond. No attempt is sent later.
@@ -250,6 +243,9 @@ func (p *Pending) finish(appended Appended, err error) {
 	p.once.Do(func() {
 		if err == nil {
 			p.client.NotBefore(appended.LastIndex)
+		} else if errors.Is(err, ErrConditionFailed) {
+			// A sequential read that follows must include the conflict, or the retry would fail again.
+			p.client.NotBefore(failed(err).Conflict)
 		}
 		p.appended, p.err = appended, err
 		close(p.done)

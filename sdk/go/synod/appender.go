@@ -81,7 +81,6 @@ type attempt struct {
 // result is the outcome of an attempt.
 type result struct {
 	appended Appended
-	stored   []*synodpb.Entry
 	err      *Error
 	// left is false if the request was certainly not sent.
 	left bool
@@ -349,7 +348,7 @@ func (a *appender) deliver(sent outgoing, outcome result) {
 	case sent.keyed != nil:
 		sent.keyed.end(outcome)
 	case outcome.err == nil:
-		a.follow(a.ordered.appended(sent.sequence, outcome.appended, outcome.stored))
+		a.follow(a.ordered.appended(sent.sequence, outcome.appended))
 	default:
 		a.follow(a.ordered.failed(sent.sequence, outcome.err, outcome.left, time.Now()))
 	}
@@ -443,7 +442,6 @@ func (a *appender) byKey(ctx context.Context, job job) (Appended, error) {
 		if attempt := a.enqueue(request, deadline); attempt != nil {
 			result := a.await(ctx, attempt)
 			if result.err == nil {
-				job.caller.stored = result.stored
 				return result.appended, nil
 			}
 			// An attempt that was never sent says less than the one before it.

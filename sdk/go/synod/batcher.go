@@ -29,6 +29,8 @@ const (
 // transient failure, so overload never multiplies requests. It gets a request of its own only if a batch cannot serve it.
 type batcher struct {
 	client *Client
+	// consistency is that of all its loads. Sequential ones have their own batcher, so that they never wait for a quorum.
+	consistency Consistency
 	// wake has a token if there may be something to send.
 	wake chan struct{}
 
@@ -51,17 +53,17 @@ type loadBatch struct {
 	err   *Error
 }
 
-func newBatcher(client *Client) *batcher {
-	return &batcher{client: client, wake: make(chan struct{}, 1), inFlight: map[uint64]*loadBatch{}}
+func newBatcher(client *Client, consistency Consistency) *batcher {
+	return &batcher{client: client, consistency: consistency, wake: make(chan struct{}, 1), inFlight: map[uint64]*loadBatch{}}
 }
 
-// streamOf returns the tag of a linearizable load of one stream, or else "".
+// streamOf returns the tag of a linearizable or sequential load of one stream, or else "".
 func streamOf(load *synodpb.ReadRequest) string {
 	if load.From > 1 {
 		return ""
 	}
 	items := load.GetQuery().GetItems()
-	if load.Consistency != nil || len(items) != 1 || len(items[0].Types)+len(items[0].Categories) > 0 || len(items[0].Tags) != 1 {
+	if load.GetConsistency().GetStaleBounded() != nil || len(items) != 1 || len(items[0].Types)+len(items[0].Categories) > 0 || len(items[0].Tags) != 1 {
 		return ""
 	}
 	if tag := items[0].Tags[0]; len(tag) <= tagBytes {
@@ -213,7 +215,8 @@ func (b *batcher) take() *synodpb.ReadStreamRequest {
 	b.lastID++
 	b.inFlight[b.lastID] = batch
 	timeout := max(time.Until(batch.deadline).Milliseconds(), 1)
-	return &synodpb.ReadStreamRequest{RequestId: b.lastID, Reads: batch.reads, TimeoutMs: uint32(timeout)}
+	consistency := b.client.wire(b.consistency)
+	return &synodpb.ReadStreamRequest{RequestId: b.lastID, Consistency: consistency, Reads: batch.reads, TimeoutMs: uint32(timeout)}
 }
 
 // receive reads the responses of one stream, and returns why it has ended.

@@ -64,7 +64,7 @@ func withBatchingMember(t *testing.T, test func(*testing.T, *batchingMember)) {
 	synctest.Test(t, func(t *testing.T) {
 		member := &batchingMember{responses: make(chan *synodpb.ReadStreamResponse)}
 		client := &Client{timeout: time.Minute, requests: member}
-		member.client, client.batcher = client, newBatcher(client)
+		member.client, client.batcher = client, newBatcher(client, Linearizable)
 		client.ctx, client.cancel = context.WithCancelCause(t.Context())
 		test(t, member)
 	})

@@ -83,9 +83,9 @@ type Client struct {
 	machines    synodpb.MachinesClient
 
 	// requests is the connection of all but appends and checkpoints.
-	requests grpc.ClientConnInterface
-	batcher  *batcher
-	appender *appender
+	requests                   grpc.ClientConnInterface
+	batcher, sequentialBatcher *batcher
+	appender                   *appender
 	// turns and streamCache serve Decide.
 	turns       turns
 	streamCache streamCache
@@ -117,8 +117,8 @@ func WithEndpoint(endpoint Endpoint) Option { return func(s *settings) { s.endpo
 // WithTimeout bounds requests whose context has no deadline. It must be more than 0; the default is 30 seconds.
 func WithTimeout(timeout time.Duration) Option { return func(s *settings) { s.timeout = timeout } }
 
-// WithDecideCacheBytes bounds the memory in which [Aggregate.Decide] remembers the entries of streams, so that it can append
-// without loading them again. The default is 16 MiB; 0 turns remembering off.
+// WithDecideCacheBytes bounds the memory in which [Aggregate.Decide] remembers the entries of long streams, so that it loads
+// only their new entries. The default is 16 MiB. With 0 it remembers nothing, and always begins with a linearizable read.
 func WithDecideCacheBytes(bytes int) Option { return func(s *settings) { s.decideCacheBytes = bytes } }
 
 // WithLogID binds the client to the log whose id [Client.LogID] returned. Against another log, as after a restore, every
@@ -192,7 +192,8 @@ func NewClient(options ...Option) (*Client, error) {
 	}
 	appends, requests, checkpoints := client.connections[0], client.connections[1], client.connections[2]
 	client.ctx, client.cancel = context.WithCancelCause(context.Background())
-	client.requests, client.batcher = requests, newBatcher(client)
+	client.requests = requests
+	client.batcher, client.sequentialBatcher = newBatcher(client, Linearizable), newBatcher(client, Sequential)
 	client.log = synodpb.NewLogClient(requests)
 	client.cluster = synodpb.NewClusterClient(requests)
 	client.consumers = synodpb.NewConsumersClient(requests)

@@ -10,6 +10,10 @@ import (
 // The backoff after the second conflict and later ones.
 const firstConflictDelay, maxConflictDelay = 2 * time.Millisecond, 200 * time.Millisecond
 
+// localAttempts is the number of attempts on the state of the client's own member. If that member lags, the first one
+// conflicts, and the second has the entry that it lacked.
+const localAttempts = 2
+
 // command is one call of Decide.
 type command[S any] struct {
 	aggregate Aggregate[S]
@@ -23,10 +27,14 @@ type command[S any] struct {
 	// current is the state of the next attempt, and known the entries that it was built from.
 	current Snapshot[S]
 	known   streamCopy
-	// shouldKeep: known goes to the cache afterwards.
-	shouldKeep bool
-	// wasStale: the log has rejected an append that was decided on the remembered entries.
-	wasStale bool
+}
+
+// unproven is the result of an attempt that has appended nothing, and so may be due to a state that was out of date.
+type unproven struct {
+	// basis identifies the entries on which it was decided.
+	basis revision
+	// err is nil for a decision without entries.
+	err error
 }
 
 // run decides until an attempt has no conflict, or retries has ended.
@@ -38,26 +46,23 @@ func (c *command[S]) run(ctx, retries context.Context) (Decision[S], error) {
 		return c.attemptUntil(ctx, retries)
 	}
 	cache := &c.stream.client.streamCache
-	remembered, isTrusted, shouldKeep := cache.take(c.stream.tag)
-	c.known, c.shouldKeep = remembered, shouldKeep
-	defer func() {
-		if c.shouldKeep {
-			cache.put(c.stream.tag, c.known)
-		}
-	}()
-	// A command with a key must not be decided if the key was used, which only a read can tell.
-	if isTrusted && c.set.key == nil {
-		if appended, isFinal, err := c.speculate(ctx); isFinal {
-			cache.record(true)
+	c.known = cache.take(c.stream.tag)
+	defer func() { cache.put(c.stream.tag, c.known) }()
+	var earlier *unproven
+	// A command with a key must not be decided if the key was used, which only a linearizable read can tell.
+	if cache.capacity > 0 && c.set.key == nil && len(c.set.further) == 0 {
+		appended, result, err := c.attemptLocally(ctx)
+		if err != nil || appended.LastIndex > 0 {
 			return Decision[S]{c.current, appended}, err
 		}
+		earlier = result
 	}
 	var err error
-	if c.known, _, err = c.stream.refresh(ctx, remembered); err != nil {
+	if c.known, _, err = c.stream.refresh(ctx, c.known, Linearizable); err != nil {
 		return Decision[S]{}, err
 	}
-	if remembered.isCacheable {
-		cache.record(!c.wasStale && c.known.isCacheable && c.known.version() == remembered.version())
+	if earlier != nil && earlier.basis == c.known.revision() {
+		return Decision[S]{Snapshot: c.current}, earlier.err
 	}
 	if err := c.foldFrom(0); err != nil {
 		return Decision[S]{}, err
@@ -65,36 +70,57 @@ func (c *command[S]) run(ctx, retries context.Context) (Decision[S], error) {
 	return c.attemptUntil(ctx, retries)
 }
 
-// speculate makes an attempt on the remembered entries. The condition protects only a decision that is appended, so any
-// other result is discarded, and the command is decided again after a read.
-func (c *command[S]) speculate(ctx context.Context) (_ Appended, isFinal bool, _ error) {
-	change := c.tentativeChange()
-	if len(change.Entries) == 0 || c.hasFurtherConditions(change) {
-		return Appended{}, false, nil
+// attemptLocally decides on the state that the client's own member has, which costs no round trip between members. That
+// state may be out of date, and only an append proves that it was not. An append and an error are final. Otherwise the
+// command needs a linearizable read, which may confirm an unproven result.
+func (c *command[S]) attemptLocally(ctx context.Context) (_ Appended, _ *unproven, err error) {
+	for attempt := range localAttempts {
+		before := c.known.version()
+		c.known, _, err = c.stream.refresh(ctx, c.known, Sequential)
+		if err != nil && !errors.Is(err, ErrCompacted) {
+			return Appended{}, nil, err
+		}
+		// No condition notices that an entry has expired.
+		if !c.known.isCacheable {
+			c.known = streamCopy{}
+			break
+		}
+		// The position has caused the conflict, and may do so again while other streams are being deleted.
+		if attempt > 0 && c.known.version() == before {
+			break
+		}
+		basis := c.known.revision()
+		change, hasReturned, err := c.tentativeChange()
+		// A position needs the stream's version as the only condition.
+		if !hasReturned || err == nil && change.hasConditions() {
+			break
+		}
+		if err != nil || len(change.Entries) == 0 {
+			return Appended{}, &unproven{basis, err}, nil
+		}
+		appended, err := c.append(ctx, change, c.known.position)
+		if isConflict(err) {
+			continue
+		}
+		if errors.Is(err, ErrNotAppended) && !failed(err).retryable() && ctx.Err() == nil {
+			return Appended{}, &unproven{basis, err}, nil
+		}
+		return appended, nil, err
 	}
-	appended, err := c.append(ctx, change)
-	c.wasStale = isConflict(err)
-	isRejected := c.wasStale || errors.Is(err, ErrNotAppended) && !failed(err).retryable() && ctx.Err() == nil
-	return appended, !isRejected, err
+	return Appended{}, nil, nil
 }
 
-// tentativeChange returns an empty change for an error and even for a panic, because a stale state may be their cause.
-func (c *command[S]) tentativeChange() Change {
+// tentativeChange decides on the known entries. It stops a panic, because a stale state may be its cause.
+func (c *command[S]) tentativeChange() (_ Change, hasReturned bool, _ error) {
 	defer func() { _ = recover() }()
-	if c.foldFrom(0) != nil {
-		return Change{}
+	if err := c.foldFrom(0); err != nil {
+		return Change{}, true, err
 	}
-	if change, err := c.change(); err == nil {
-		return change
-	}
-	return Change{}
+	change, err := c.change()
+	return change, true, err
 }
 
-// hasFurtherConditions rules out a position, which needs the stream's version as the only condition.
-func (c *command[S]) hasFurtherConditions(change Change) bool {
-	return len(c.set.further) > 0 || change.hasConditions()
-}
-
+// attemptUntil decides on states that were read linearizably, and so need no position.
 func (c *command[S]) attemptUntil(ctx, retries context.Context) (Decision[S], error) {
 	delays := backoff{next: firstConflictDelay, most: maxConflictDelay}
 	for isFirst := true; ; isFirst = false {
@@ -105,12 +131,10 @@ func (c *command[S]) attemptUntil(ctx, retries context.Context) (Decision[S], er
 		if err != nil || len(change.Entries) == 0 {
 			return Decision[S]{Snapshot: c.current}, err
 		}
-		appended, err := c.append(ctx, change)
+		appended, err := c.append(ctx, change, "")
 		if !isConflict(err) || retries.Err() != nil || !isFirst && !sleep(retries, delays.after(0)) {
 			return Decision[S]{c.current, appended}, err
 		}
-		// The position may have been the cause, and a state that was just read needs none.
-		c.shouldKeep, c.known.isCacheable = false, false
 		if err := c.reload(ctx); err != nil {
 			return Decision[S]{}, err
 		}
@@ -124,7 +148,7 @@ func (c *command[S]) reload(ctx context.Context) (err error) {
 		return err
 	}
 	folded, isContinued := len(c.known.entries), false
-	if c.known, isContinued, err = c.stream.refresh(ctx, c.known); err != nil {
+	if c.known, isContinued, err = c.stream.refresh(ctx, c.known, Linearizable); err != nil {
 		return err
 	}
 	if !isContinued {
@@ -139,8 +163,9 @@ func (c *command[S]) foldFrom(position int) (err error) {
 		c.current = c.aggregate.start()
 	}
 	c.current.Version, c.current.Position = c.known.version(), c.known.position
+	isKept := c.stream.client.streamCache.wants(c.known)
 	for _, entry := range c.known.entries[position:] {
-		if c.shouldKeep {
+		if isKept {
 			entry = entry.clone()
 		}
 		if c.current.State, err = c.aggregate.Evolve(c.current.State, entry); err != nil {
@@ -158,21 +183,13 @@ func (c *command[S]) change() (Change, error) {
 	return change, change.validate()
 }
 
-// append appends a change if the stream is still as it is known, and updates the copy.
-func (c *command[S]) append(ctx context.Context, change Change) (Appended, error) {
-	c.shouldKeep = c.shouldKeep && !c.hasFurtherConditions(change)
+// append appends a change if the stream still has its known version, and its state at the position, unless that is empty.
+func (c *command[S]) append(ctx context.Context, change Change, position string) (Appended, error) {
 	expect := func(set *appendOptions) {
-		set.stream, set.version = &c.stream.tag, &c.current.Version
-		if c.shouldKeep && c.known.isCacheable {
-			set.position = c.known.position
-		}
+		set.stream, set.version, set.position = &c.stream.tag, &c.current.Version, position
 	}
 	options := slices.Concat(c.options, change.Options, []AppendOption{expect})
-	appended, stored, err := c.stream.client.appendAndWait(ctx, change.Entries, options)
-	if !errors.Is(err, ErrNotAppended) {
-		c.known = c.known.afterAppend(appended, stored)
-	}
-	return appended, err
+	return c.stream.client.AppendMany(ctx, change.Entries, options...)
 }
 
 // isConflict reports whether an append may succeed after another read.

@@ -19,22 +19,12 @@ func TestDecideRemembers(t *testing.T) {
 			defer clear(entry.Payload)
 			return text + entry.Text(), nil
 		}}
+		// Only a long stream is remembered.
+		orPanic(stream.AppendMany(ctx, make([]synod.NewEntry, 100)))
 		for _, want := range []string{"", "a", "aa", "aaa"} {
 			assertPrints(t, want, orPanic(vandal.Decide(ctx, stream, nil, one)).Snapshot.State)
 		}
-		assertPrints(t, "4", orPanic(counter.Decide(ctx, stream, nil, one)).Snapshot.State)
-	})
-	t.Run("but does not pass on a panic on a stale state", func(t *testing.T) {
-		stream, counts := client.Stream("stale"), []int{}
-		orPanic(counter.Decide(ctx, stream, nil, one))
-		orPanic(stream.Append(ctx, nil))
-		orPanic(counter.Decide(ctx, stream, nil, func(count int) ([]synod.NewEntry, error) {
-			if counts = append(counts, count); count < 2 {
-				panic("an acknowledged entry is missing")
-			}
-			return nil, nil
-		}))
-		assertPrints(t, "[1 2]", counts)
+		assertPrints(t, "104", orPanic(counter.Decide(ctx, stream, nil, one)).Snapshot.State)
 	})
 	t.Run("and a nested call ends", func(t *testing.T) {
 		stream := client.Stream("nested")
@@ -50,4 +40,23 @@ func TestDecideRemembers(t *testing.T) {
 		}))
 		assertPrints(t, "1", decision.Snapshot.State)
 	})
+}
+
+func TestDecideDoesNotPassOnAPanicOnAStaleState(t *testing.T) {
+	ctx, cluster := t.Context(), synodtest.Start(t, 3)
+	leader := cluster.Leader()
+	follower := (leader + 1) % 3
+	stream, counts := cluster.Client(follower).Stream("stale"), []int{}
+	orPanic(counter.Decide(ctx, stream, nil, one))
+	orPanic(counter.Fold(ctx, stream, nil))
+	cluster.Cut(follower)
+	orPanic(cluster.Client(leader).Stream("stale").Append(ctx, nil))
+	orPanic(counter.Decide(ctx, stream, nil, func(count int) ([]synod.NewEntry, error) {
+		if counts = append(counts, count); count < 2 {
+			cluster.Heal(follower)
+			panic("an acknowledged entry is missing")
+		}
+		return nil, nil
+	}))
+	assertPrints(t, "[1 2]", counts)
 }

@@ -112,7 +112,7 @@ func resultAt(response *synodpb.AppendStreamResponse, at, count int) result {
 	switch done := outcome.Appended; {
 	case done != nil:
 		appended := Appended{FirstIndex: done.FirstIndex, LastIndex: done.LastIndex, Duplicate: done.Duplicate}
-		return result{appended: appended, stored: outcome.Stored, left: true}
+		return result{appended: appended, left: true}
 	case outcome.Failure != nil:
 		return result{err: fromFailure(outcome.Failure), left: true}
 	}

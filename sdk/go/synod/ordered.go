@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"time"
-
-	"synod.dev/sdk/go/synodpb"
 )
 
 // The appends of a session: numbered, retained until the log has decided them, and retried in order.
@@ -226,15 +224,12 @@ func (o *ordered) find(sequence uint64) *numbered {
 }
 
 // appended handles the response to an attempt that the log took.
-func (o *ordered) appended(sequence uint64, appended Appended, stored []*synodpb.Entry) next {
+func (o *ordered) appended(sequence uint64, appended Appended) next {
 	slot := o.find(sequence)
 	if slot == nil || slot.stage != sent {
 		return next{}
 	}
 	o.flights--
-	if slot.caller != nil {
-		slot.caller.stored = stored
-	}
 	return o.settle(slot, appended, nil)
 }
 

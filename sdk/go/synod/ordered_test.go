@@ -189,7 +189,7 @@ func (w *world) apply(at int) {
 		return
 	}
 	if err == nil {
-		w.ordered.appended(one.sequence, appended, nil)
+		w.ordered.appended(one.sequence, appended)
 	} else {
 		w.ordered.failed(one.sequence, err, true, w.now)
 	}

@@ -73,8 +73,12 @@ func (c *Client) load(ctx context.Context, query Query, options []ReadOption) (m
 func (c *Client) readState(ctx context.Context, set readOptions, position string) (matches, error) {
 	found, request := matches{before: set.start.index - 1}, set.request(set.start.index, c.wire(set.consistency))
 	request.Position = position
+	batcher := c.batcher
+	if set.consistency.kind == sequential {
+		batcher = c.sequentialBatcher
+	}
 	for {
-		page, err := c.batcher.readPage(ctx, request)
+		page, err := batcher.readPage(ctx, request)
 		if err != nil {
 			return matches{}, err
 		}

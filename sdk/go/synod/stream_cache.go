@@ -8,11 +8,9 @@ import (
 	"maps"
 	"slices"
 	"sync"
-
-	"synod.dev/sdk/go/synodpb"
 )
 
-// Decide remembers the entries of streams, and not their states. So all aggregates can share them, and the application
+// Decide remembers the entries of long streams, and not their states. So all aggregates can share them, and the application
 // never holds anything that a later decision depends on (docs: design/sdks.md, "Deciding on a stream").
 
 const (
@@ -21,12 +19,6 @@ const (
 	entryOverhead, fieldOverhead = 256, 32
 	// A stream of up to shortStream entries is loaded again as a whole, because such loads are batched.
 	shortStream = 64
-
-	// A stale copy raises the staleness by stalePenalty, and a current one lowers it by 1. So copies stop being trusted
-	// when more than a quarter are stale.
-	stalePenalty, stalenessLimit = 3, 16
-	// While they are not trusted, one call in sampleInterval keeps its copy, to notice when that changes.
-	sampleInterval = 8
 )
 
 // streamCopy is all entries of a stream, as they were at the index through. It has one owner: the cache, or a call.
@@ -61,19 +53,22 @@ func (c streamCopy) size() int {
 	return size
 }
 
-// afterAppend returns the copy with the entries that the member has stored, or none if they do not continue it.
-func (c streamCopy) afterAppend(appended Appended, stored []*synodpb.Entry) streamCopy {
-	if appended.Duplicate || len(stored) == 0 {
-		return streamCopy{}
-	}
-	for _, entry := range stored {
-		if entry.GetTombstone() != 0 {
-			return streamCopy{}
+// revision tells two states of a stream apart. Without a new version, entries can only vanish, lose tags or be redacted,
+// and each of these lowers the number of parts.
+type revision struct {
+	version uint64
+	parts   int
+}
+
+func (c streamCopy) revision() revision {
+	parts := 0
+	for at := range c.entries {
+		parts += 1 + len(c.entries[at].Tags)
+		if !c.entries[at].Redacted {
+			parts++
 		}
-		c.entries = append(c.entries, entryOf(entry))
 	}
-	c.through = appended.LastIndex
-	return c
+	return revision{c.version(), parts}
 }
 
 // clone returns an entry that shares no mutable memory with e.
@@ -82,10 +77,12 @@ func (e Entry) clone() Entry {
 	return e
 }
 
-// refresh returns a current copy by a linearizable read, and whether it begins with the entries of the old one.
-func (s *Stream) refresh(ctx context.Context, old streamCopy) (current streamCopy, isContinued bool, err error) {
+// refresh returns a newer copy, and whether it begins with the entries of the old one.
+func (s *Stream) refresh(
+	ctx context.Context, old streamCopy, consistency Consistency,
+) (current streamCopy, isContinued bool, err error) {
 	if len(old.entries) > shortStream {
-		set, err := loadOptions(ctx, s.Query(), FromIndex(old.through+1))
+		set, err := loadOptions(ctx, s.Query(), FromIndex(old.through+1), consistency)
 		if err != nil {
 			return streamCopy{}, false, err
 		}
@@ -99,7 +96,7 @@ func (s *Stream) refresh(ctx context.Context, old streamCopy) (current streamCop
 			return streamCopy{append(old.entries, found.entries...), found.through, found.position, old.isCacheable}, true, nil
 		}
 	}
-	found, err := s.client.load(ctx, s.Query(), nil)
+	found, err := s.client.load(ctx, s.Query(), []ReadOption{consistency})
 	return streamCopy{found.entries, found.through, found.position, found.isCacheable}, false, err
 }
 
@@ -110,8 +107,8 @@ type streamCache struct {
 	mu    sync.Mutex
 	byTag map[string]*list.Element
 	// byAge has cachedStream values, the oldest first.
-	byAge                  list.List
-	size, staleness, calls int
+	byAge list.List
+	size  int
 }
 
 type cachedStream struct {
@@ -120,17 +117,16 @@ type cachedStream struct {
 	bytes int
 }
 
-// take removes and returns a stream's copy, which is zero if there is none. It also says whether the call may decide on it
-// without a read, and whether the call should put a copy back.
-func (c *streamCache) take(tag string) (known streamCopy, isTrusted, shouldKeep bool) {
-	if c.capacity == 0 {
-		return streamCopy{}, false, false
-	}
+// wants reports whether a copy is worth keeping. A short one would be loaded again anyway.
+func (c *streamCache) wants(known streamCopy) bool {
+	return c.capacity > 0 && known.isCacheable && len(known.entries) > shortStream
+}
+
+// take removes and returns a stream's copy, which is zero if there is none.
+func (c *streamCache) take(tag string) streamCopy {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.calls++
-	known, isUseful := c.remove(tag), c.staleness < stalenessLimit
-	return known, isUseful && known.isCacheable, isUseful || c.calls%sampleInterval == 0
+	return c.remove(tag)
 }
 
 func (c *streamCache) remove(tag string) streamCopy {
@@ -145,7 +141,7 @@ func (c *streamCache) remove(tag string) streamCopy {
 }
 
 func (c *streamCache) put(tag string, known streamCopy) {
-	if !known.isCacheable {
+	if !c.wants(known) {
 		return
 	}
 	size := len(tag) + known.size()
@@ -162,16 +158,5 @@ func (c *streamCache) put(tag string, known streamCopy) {
 	c.byTag[tag] = c.byAge.PushBack(cachedStream{known, tag, size})
 	for c.size += size; c.size > c.capacity; {
 		c.remove(c.byAge.Front().Value.(cachedStream).tag)
-	}
-}
-
-// record notes whether a copy from the cache turned out to be current.
-func (c *streamCache) record(wasCurrent bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if wasCurrent {
-		c.staleness = max(c.staleness-1, 0)
-	} else {
-		c.staleness = min(c.staleness+stalePenalty, 2*stalenessLimit)
 	}
 }

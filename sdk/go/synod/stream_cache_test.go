@@ -2,26 +2,36 @@ package synod
 
 import "testing"
 
-func TestTheCacheEvictsTheOldestAndRegainsTrust(t *testing.T) {
-	cache := streamCache{capacity: 3 * entryOverhead}
-	isTrusted := func(tag string) bool {
-		known, isTrusted, _ := cache.take(tag)
-		cache.put(tag, known)
-		return isTrusted
+func TestTheCacheKeepsTheNewestLongStreams(t *testing.T) {
+	copyOf := func(length int) streamCopy { return streamCopy{isCacheable: true, entries: make([]Entry, length)} }
+	cache := streamCache{capacity: 3 * copyOf(shortStream+1).size()}
+	for _, tag := range []string{"oldest", "b", "c"} {
+		cache.put(tag, copyOf(shortStream+1))
 	}
-	for _, tag := range []string{"a", "b", "c"} {
-		cache.put(tag, streamCopy{isCacheable: true})
-	}
-	cache.put("long", streamCopy{isCacheable: true, entries: make([]Entry, 1)})
-	if isTrusted("a") || isTrusted("long") || !isTrusted("b") || !isTrusted("c") {
-		t.Errorf("the cache has %v", cache.byTag)
-	}
-	for _, areCurrent := range []bool{false, true} {
-		for range 2 * stalenessLimit {
-			cache.record(areCurrent)
+	cache.put("short", copyOf(shortStream))
+	cache.put("huge", copyOf(2*shortStream))
+	for tag, want := range map[string]bool{"oldest": false, "short": false, "huge": false, "b": true, "c": true} {
+		if isKept := cache.take(tag).isCacheable; isKept != want {
+			t.Errorf("%s is kept: %t", tag, isKept)
 		}
-		if isTrusted("c") != areCurrent {
-			t.Errorf("the staleness is %d", cache.staleness)
+	}
+}
+
+func TestEachChangeOfAStreamIsAnotherRevision(t *testing.T) {
+	shared, own := Entry{Index: 1, Tags: []string{"a", "b"}}, Entry{Index: 2, Tags: []string{"a"}}
+	seen := map[revision]bool{}
+	for _, entries := range [][]Entry{
+		{shared},
+		{shared, own},
+		{{Index: 1, Tags: []string{"a"}}, own},
+		{{Index: 1, Tags: []string{"a"}, Redacted: true}, own},
+		{own},
+		{},
+	} {
+		revision := streamCopy{entries: entries}.revision()
+		if seen[revision] {
+			t.Errorf("%v has the revision of an earlier state", entries)
 		}
+		seen[revision] = true
 	}
 }

@@ -36,12 +36,31 @@ def reads(monkeypatch):
     return sent
 
 
-@pytest.mark.parametrize(("cache_bytes", "expected"), [(1 << 20, 1), (500, 5), (0, 5)])
-def test_a_remembered_stream_is_not_read_again(synod_cluster, reads, cache_bytes, expected):
+@pytest.mark.parametrize(("cache_bytes", "whole_loads"), [(1 << 20, 1), (500, 5), (0, 5)])
+def test_of_a_remembered_stream_only_the_new_entries_are_read(synod_cluster, reads, cache_bytes, whole_loads):
     with synod.Client(synod_cluster.sockets[0], decide_cache_bytes=cache_bytes) as log:
         stream = log.stream(f"remembered:{cache_bytes}")
-        assert [stream.decide(COUNT, lambda _: ["x"]).snapshot.state for _ in range(5)] == [0, 1, 2, 3, 4]
-    assert len(reads) == expected
+        stream.append_many(["x"] * 100)
+        assert [stream.decide(COUNT, lambda _: ["x"]).snapshot.state for _ in range(5)] == [100, 101, 102, 103, 104]
+    assert len(reads) == 5
+    assert sum(not read.position for read in reads) == whole_loads
+
+
+@pytest.mark.parametrize(("cache_bytes", "consistency"), [(1 << 20, "sequential"), (0, "linearizable")])
+def test_a_command_loads_from_its_own_member_unless_that_is_turned_off(
+    synod_cluster, monkeypatch, cache_bytes, consistency
+):
+    loads, join = [], Batcher.join
+    monkeypatch.setattr(Batcher, "join", lambda self, load: loads.append(self._consistency) or join(self, load))
+
+    async def main():
+        async with AsyncClient(synod_cluster.sockets[0], decide_cache_bytes=cache_bytes) as log:
+            await log.stream(f"async:{cache_bytes}").decide(COUNT, lambda _: ["x"])
+
+    asyncio.run(main())
+    with synod.Client(synod_cluster.sockets[0], decide_cache_bytes=cache_bytes) as log:
+        log.stream(f"blocking:{cache_bytes}").decide(COUNT, lambda _: ["x"])
+    assert loads == [consistency] * 2
 
 
 def test_changes_to_states_and_entries_are_not_remembered(synod_log):
@@ -51,11 +70,12 @@ def test_changes_to_states_and_entries_are_not_remembered(synod_log):
         return state
 
     stream, entries = synod_log.stream("vandalized"), [synod.NewEntry("x", {"name": "ada"}), "y"]
-    for count in range(4):
+    stream.append_many(entries * 40)
+    for count in range(40, 44):
         decision = stream.decide(synod.Aggregate(list, vandal), lambda _: entries)
         assert decision.snapshot.state == ["ada", None] * count
         decision.snapshot.state.clear()
-    assert stream.decide(COUNT, lambda _: ["z"]).snapshot.state == 8
+    assert stream.decide(COUNT, lambda _: ["z"]).snapshot.state == 88
 
 
 def test_a_nested_decision_ends(synod_log):

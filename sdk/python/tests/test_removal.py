@@ -23,17 +23,17 @@ def purge(cluster):
 
 
 def test_a_load_begins_again_after_an_erasure_between_its_pages(synod_log, monkeypatch):
-    stream, read_page = synod_log.stream("a"), synod_log._batcher.page
+    stream, read_page = synod_log.stream("a"), synod_log._batchers.linearizable.page
     stream.append_many(["x"] * 2000)
 
     def erase_before_the_second_page(request, timeout):
         if getattr(request, "from") > 1:
-            monkeypatch.setattr(synod_log._batcher, "page", read_page)
+            monkeypatch.setattr(synod_log._batchers.linearizable, "page", read_page)
             stream.delete(erase=True)
             stream.append("new")
         return read_page(request, timeout)
 
-    monkeypatch.setattr(synod_log._batcher, "page", erase_before_the_second_page)
+    monkeypatch.setattr(synod_log._batchers.linearizable, "page", erase_before_the_second_page)
     assert stream.fold(TEXTS).state == "new"
 
 

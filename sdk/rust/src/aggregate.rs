@@ -2,10 +2,10 @@
 
 use crate::read::state;
 use crate::retry::{Backoff, deadline_after, with_retries};
-use crate::stream_cache::StreamCopy;
+use crate::stream_cache::{Revision, StreamCopy};
 use crate::{
     AppendError, AppendOptions, Appended, Change, Consistency, Deduplication, Entry, EventStream,
-    LoadOptions, NewEntry, Reason, RequestError, Resource, read,
+    LoadOptions, Reason, RequestError, Resource, read,
 };
 use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -15,6 +15,9 @@ use tokio::time::Instant;
 
 const MIN_BACKOFF: Duration = Duration::from_millis(2);
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
+/// The attempts on the state of the client's own member. If that member lags, the first one conflicts, and the second has the
+/// entry that it lacked.
+const LOCAL_ATTEMPTS: usize = 2;
 
 /// A state that is derived from the entries of a stream. The default is that of a stream without entries.
 pub trait Aggregate: Default {
@@ -99,8 +102,8 @@ impl EventStream {
     /// Appends the entries or the [`Change`] that `decide` returns for the stream's current state. If another writer comes first, it decides
     /// again, until the client's timeout; so `decide` must have no side effects.
     ///
-    /// A client's calls for one stream take turns. The client remembers the stream's entries, so `decide` may first get an earlier
-    /// state; its result counts only if that state proves to be current. See [`crate::Client::decide_cache_bytes`].
+    /// A client's calls for one stream take turns. `decide` first gets the state that the client's own member has, which may be
+    /// out of date; its result counts only if that state proves to be current. See [`crate::Client::decide_cache_bytes`].
     ///
     /// # Errors
     /// See [`DecideError`].
@@ -136,12 +139,19 @@ impl EventStream {
             return Err(DecideError::Load(RequestError::local(Reason::Deadline, message)));
         };
         let mut command = Command::new(self, snapshot.is_some());
-        if let Some(result) = Box::pin(command.speculate(&options, &mut decide)).await {
-            return result.map_err(DecideError::Append);
-        }
+        let mut unproven = match Box::pin(command.attempt_locally(&options, &mut decide)).await {
+            LocalAttempt::Final(result) => return result,
+            LocalAttempt::Unproven(basis, result) => Some((basis, result)),
+            LocalAttempt::Undecided => None,
+        };
         let mut is_first = true;
         loop {
             let current = Box::pin(command.reload(snapshot)).await.map_err(DecideError::Load)?;
+            if let Some((basis, result)) = unproven.take()
+                && basis == command.known.revision()
+            {
+                return result.map(|()| Decision { snapshot: current, appended: None });
+            }
             let first_result = self.first_result(&options).await.map_err(DecideError::Load)?;
             if first_result.is_some() {
                 return Ok(Decision { snapshot: current, appended: first_result });
@@ -152,14 +162,13 @@ impl EventStream {
             if entries.is_empty() {
                 return Ok(Decision { snapshot: current, appended: None });
             }
-            match command.append(entries, current.version, options).await {
+            // A state that was just read linearizably needs no position.
+            match self.append_with(entries, current.version, options).await {
                 Ok(appended) => return Ok(Decision { snapshot: current, appended: Some(appended) }),
                 Err(error) if Command::is_conflict(&error) && Instant::now() < deadline => {}
                 Err(error) => return Err(DecideError::Append(error)),
             }
             snapshot = Some(current);
-            // The position may have been the cause, and a state that was just read needs none.
-            (command.should_keep, command.known.is_cacheable) = (false, false);
             if std::mem::take(&mut is_first) {
                 continue;
             }
@@ -192,59 +201,91 @@ struct Command<'a> {
     /// The state continues a snapshot of the application, so `known` stays empty.
     has_snapshot: bool,
     known: StreamCopy,
-    /// `known` came from the cache, and no response has shown whether it is current.
-    is_remembered: bool,
-    /// `known` goes to the cache afterwards.
-    should_keep: bool,
+}
+
+/// How the attempts on the state of the client's own member have ended.
+enum LocalAttempt<S, E> {
+    Final(Result<Decision<S>, DecideError<E>>),
+    /// An error or a decision without entries. It counts if a linearizable read finds the same revision.
+    Unproven(Revision, Result<(), DecideError<E>>),
+    Undecided,
 }
 
 impl<'a> Command<'a> {
     fn new(stream: &'a EventStream, has_snapshot: bool) -> Command<'a> {
-        let mut cache = stream.client.stream_cache();
-        let known = cache.take(&stream.tag).filter(|_| !has_snapshot);
-        let (is_remembered, should_keep) = (known.is_some(), !has_snapshot && cache.admit());
-        Command { stream, has_snapshot, known: known.unwrap_or_default(), is_remembered, should_keep }
+        let known = if has_snapshot { None } else { stream.client.stream_cache().take(&stream.tag) };
+        Command { stream, has_snapshot, known: known.unwrap_or_default() }
     }
 
-    /// Makes an attempt on the remembered entries. The condition protects only a decision that is appended, so any other result
-    /// is discarded, even a panic: a stale state may be its cause.
-    async fn speculate<S: Aggregate, C: Into<Change>, E>(
+    /// Decides on the state that the client's own member has, which costs no round trip between members. That state may be out
+    /// of date, and only an append proves that it was not. Without one, the command needs a linearizable read.
+    async fn attempt_locally<S: Aggregate, C: Into<Change>, E>(
         &mut self,
         options: &AppendOptions,
         decide: &mut impl FnMut(&S) -> Result<C, E>,
-    ) -> Option<Result<Decision<S>, AppendError>> {
-        // A command with a key must not be decided if the key was used, which only a read can tell.
+    ) -> LocalAttempt<S, E> {
+        // A command with a key must not be decided if the key was used, which only a linearizable read can tell.
         let has_key = matches!(options.deduplication, Deduplication::Key(_));
-        if has_key
-            || !self.is_remembered
-            || !self.should_keep
-            || !self.stream.client.stream_cache().is_trusted()
-        {
-            return None;
+        let is_enabled = self.stream.client.stream_cache().is_enabled();
+        if has_key || self.has_snapshot || !options.conditions.is_empty() || !is_enabled {
+            return LocalAttempt::Undecided;
         }
-        let mut options = options.clone();
-        let attempt = AssertUnwindSafe(|| {
-            let snapshot = Snapshot::default().advance(&self.known.entries, &self.known.position);
-            let change: Change = decide(&snapshot.state).ok()?.into();
-            Some((snapshot, change.merge_into(&mut options).ok()?))
-        });
-        let (snapshot, entries) = catch_unwind(attempt).ok()??;
-        if entries.is_empty() || !options.conditions.is_empty() {
-            return None;
-        }
-        match self.append(entries, snapshot.version, options).await {
-            Ok(appended) => {
-                self.stream.client.stream_cache().record(true);
-                Some(Ok(Decision { snapshot, appended: Some(appended) }))
+        for attempt in 0..LOCAL_ATTEMPTS {
+            let before = self.known.version();
+            match self.refresh(Consistency::Sequential).await {
+                Ok(_) | Err(RequestError { reason: Reason::Compacted, .. }) => {}
+                Err(error) => return LocalAttempt::Final(Err(DecideError::Load(error))),
             }
-            Err(AppendError::ConditionFailed { .. }) => {
-                self.stream.client.stream_cache().record(false);
-                self.is_remembered = false;
-                None
+            // No condition notices that an entry has expired.
+            if !self.known.is_cacheable {
+                self.known = StreamCopy::default();
+                break;
             }
-            Err(AppendError::NotAppended(error)) if !error.is_retryable() => None,
-            Err(error) => Some(Err(error)),
+            // The position has caused the conflict, and may do so again while other streams are being deleted.
+            if attempt > 0 && self.known.version() == before {
+                break;
+            }
+            let mut options = options.clone();
+            let tentative = AssertUnwindSafe(|| -> Result<_, Box<DecideError<E>>> {
+                let snapshot = Snapshot::default().advance(&self.known.entries, &self.known.position);
+                let change: Change = decide(&snapshot.state).map_err(DecideError::Rejected)?.into();
+                Ok((snapshot, change.merge_into(&mut options).map_err(DecideError::Append)?))
+            });
+            let (snapshot, entries) = match catch_unwind(tentative) {
+                Ok(Ok(decided)) => decided,
+                Ok(Err(error)) => return LocalAttempt::Unproven(self.known.revision(), Err(*error)),
+                // A stale state may be the cause of a panic.
+                Err(_) => break,
+            };
+            if entries.is_empty() {
+                return LocalAttempt::Unproven(self.known.revision(), Ok(()));
+            }
+            // A position needs the stream's version as the only condition.
+            if !options.conditions.is_empty() {
+                break;
+            }
+            let position = snapshot.position.clone();
+            match self.stream.append_at(entries, Some(snapshot.version), position, options).await {
+                Ok(appended) => {
+                    return LocalAttempt::Final(Ok(Decision { snapshot, appended: Some(appended) }));
+                }
+                Err(error) if Command::is_conflict(&error) => {}
+                Err(AppendError::NotAppended(error)) if !error.is_retryable() => {
+                    let error = DecideError::Append(AppendError::NotAppended(error));
+                    return LocalAttempt::Unproven(self.known.revision(), Err(error));
+                }
+                Err(error) => return LocalAttempt::Final(Err(DecideError::Append(error))),
+            }
         }
+        LocalAttempt::Undecided
+    }
+
+    /// Reads the stream, and returns how many of the known entries it has kept.
+    async fn refresh(&mut self, consistency: Consistency) -> Result<usize, RequestError> {
+        let old = std::mem::take(&mut self.known);
+        let (known, kept) = old.refresh(&self.stream.client, self.stream.query(), consistency).await?;
+        self.known = known;
+        Ok(kept)
     }
 
     /// Returns the current state. `previous` is the application's snapshot, or the result of the last call.
@@ -255,44 +296,12 @@ impl<'a> Command<'a> {
         if self.has_snapshot {
             return self.stream.fold(previous).await;
         }
-        let (client, before) = (&self.stream.client, self.known.version());
-        let (known, kept) = std::mem::take(&mut self.known).refresh(client, self.stream.query()).await?;
-        if std::mem::take(&mut self.is_remembered) {
-            client.stream_cache().record(before == known.version() && known.is_cacheable);
-        }
-        let current = match previous {
-            Some(previous) if kept > 0 => previous.advance(&known.entries[kept..], &known.position),
-            _ => Snapshot::default().advance(&known.entries, &known.position),
-        };
-        self.known = known;
-        Ok(current)
-    }
-
-    /// Appends if the stream is still as it is known, and updates the copy.
-    async fn append(
-        &mut self,
-        entries: Vec<NewEntry>,
-        version: u64,
-        options: AppendOptions,
-    ) -> Result<Appended, AppendError> {
-        // A position needs the stream's version as the only condition.
-        self.should_keep &= options.conditions.is_empty();
-        // The copy is lost if the outcome is unknown, also because this future is dropped.
-        let known = std::mem::take(&mut self.known);
-        let position =
-            if self.should_keep && known.is_cacheable { known.position.clone() } else { String::new() };
-        match self.stream.append_at(entries, Some(version), position, options).await {
-            Ok(accepted) => {
-                let appended = accepted.appended;
-                self.known = known.after_append(accepted);
-                Ok(appended)
-            }
-            Err(error @ AppendError::OutcomeUnknown(_)) => Err(error),
-            Err(error) => {
-                self.known = known;
-                Err(error)
-            }
-        }
+        let kept = self.refresh(Consistency::Linearizable).await?;
+        let StreamCopy { entries, position, .. } = &self.known;
+        Ok(match previous {
+            Some(previous) if kept > 0 => previous.advance(&entries[kept..], position),
+            _ => Snapshot::default().advance(entries, position),
+        })
     }
 
     /// Whether an append may succeed after another read.
@@ -307,8 +316,6 @@ impl<'a> Command<'a> {
 
 impl Drop for Command<'_> {
     fn drop(&mut self) {
-        if self.should_keep {
-            self.stream.client.stream_cache().put(&self.stream.tag, std::mem::take(&mut self.known));
-        }
+        self.stream.client.stream_cache().put(&self.stream.tag, std::mem::take(&mut self.known));
     }
 }

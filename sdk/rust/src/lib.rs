@@ -290,8 +290,8 @@ impl Client {
         self
     }
 
-    /// Bounds the memory in which [`EventStream::decide`] remembers the entries of streams, so that it can append without loading
-    /// them again. It applies to all clones. Default: 16 MiB; 0 turns remembering off.
+    /// Bounds the memory in which [`EventStream::decide`] remembers the entries of long streams, so that it loads only their new
+    /// entries. It applies to all clones. Default: 16 MiB. With 0 it remembers nothing, and always begins with a linearizable read.
     #[must_use]
     pub fn decide_cache_bytes(self, bytes: usize) -> Client {
         *self.stream_cache() = StreamCache::new(bytes);
@@ -331,7 +331,7 @@ impl Client {
         entries: Vec<Bytes>,
         options: AppendOptions,
     ) -> Result<Appended, AppendError> {
-        Ok(self.appender.append(entries, options, self.timeout).await?.appended)
+        self.appender.append(entries, options, self.timeout).await
     }
 
     /// Appends entries that may have a type, tags and headers, with options.
@@ -343,7 +343,7 @@ impl Client {
         entries: Vec<NewEntry>,
         options: AppendOptions,
     ) -> Result<Appended, AppendError> {
-        Ok(self.appender.append(entries, options, self.timeout).await?.appended)
+        self.appender.append(entries, options, self.timeout).await
     }
 
     /// Returns the entries from index `from` (the first is 1) up to the limit or the tail. With `None` they begin at the

@@ -1,9 +1,8 @@
-//! What `decide` remembers: the entries of streams, and not their states. So all aggregates can share them, and the application
-//! never holds anything that a later decision depends on (docs: design/sdks.md, "Deciding on a stream").
+//! What `decide` remembers: the entries of long streams, and not their states. So all aggregates can share them, and the
+//! application never holds anything that a later decision depends on (docs: design/sdks.md, "Deciding on a stream").
 
-use crate::append::Accepted;
 use crate::read::state::{self, Loaded};
-use crate::{Client, Entry, LoadOptions, Query, Reason, RequestError};
+use crate::{Client, Consistency, Entry, LoadOptions, Query, Reason, RequestError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -15,12 +14,14 @@ const ENTRY_OVERHEAD: usize = 256;
 const TEXT_OVERHEAD: usize = 32;
 /// A stream of up to this many entries is loaded again as a whole, because such loads are batched.
 const SHORT_STREAM: usize = 64;
-/// A stale copy raises the staleness by this, and a current one lowers it by 1. So copies stop being trusted when more than a
-/// quarter are stale.
-const STALE_PENALTY: u32 = 3;
-const STALENESS_LIMIT: u32 = 16;
-/// While copies are not trusted, one in this many calls keeps its copy, to notice when that changes.
-const SAMPLE_INTERVAL: u64 = 8;
+
+/// Tells two states of a stream apart. Without a new version, entries can only vanish, lose tags or be redacted, and each of these
+/// lowers the number of parts.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Revision {
+    version: u64,
+    parts: usize,
+}
 
 /// All entries of a stream, as they were at the index `through`.
 #[derive(Default)]
@@ -41,15 +42,22 @@ impl StreamCopy {
         self.entries.last().map_or(0, |entry| entry.index)
     }
 
-    /// Returns a current copy by a linearizable read, and the number of entries that it has kept from this one.
+    pub(crate) fn revision(&self) -> Revision {
+        let parts =
+            self.entries.iter().map(|entry| 1 + entry.tags.len() + usize::from(!entry.redacted)).sum();
+        Revision { version: self.version(), parts }
+    }
+
+    /// Returns a newer copy, and the number of entries that it has kept from this one.
     pub(crate) async fn refresh(
         mut self,
         client: &Client,
         query: Query,
+        consistency: Consistency,
     ) -> Result<(StreamCopy, usize), RequestError> {
         let kept = self.entries.len();
         if kept > SHORT_STREAM {
-            let options = LoadOptions { start: self.through + 1, ..LoadOptions::default() };
+            let options = LoadOptions { start: self.through + 1, consistency };
             match state::read_pages(client, query.clone(), options, self.position.clone()).await {
                 // A copy that is not cacheable was read during this call, so only a reset invalidates it.
                 Ok(later) if (!self.is_cacheable || later.is_cacheable) && later.through >= self.through => {
@@ -64,17 +72,8 @@ impl StreamCopy {
             }
         }
         let Loaded { entries, through, position, is_cacheable, .. } =
-            state::load(client, query, LoadOptions::default()).await?;
+            state::load(client, query, LoadOptions { start: 1, consistency }).await?;
         Ok((StreamCopy { entries, through, position, is_cacheable, ..StreamCopy::default() }, 0))
-    }
-
-    /// Returns the copy with the entries that the member has stored, or an empty one if they do not continue it.
-    pub(crate) fn after_append(mut self, Accepted { appended, stored }: Accepted) -> StreamCopy {
-        if appended.duplicate || stored.is_empty() || stored.iter().any(|entry| entry.tombstone != 0) {
-            return StreamCopy::default();
-        }
-        self.entries.extend(stored.into_iter().map(Entry::from));
-        StreamCopy { through: appended.last_index, ..self }
     }
 
     /// Measures the new entries, and copies their payloads, which would otherwise keep whole responses in memory.
@@ -106,8 +105,6 @@ pub(crate) struct StreamCache {
     /// Each copy, with its key in `by_age`.
     by_tag: HashMap<String, (u64, StreamCopy)>,
     by_age: BTreeMap<u64, String>,
-    staleness: u32,
-    calls: u64,
 }
 
 impl StreamCache {
@@ -115,15 +112,8 @@ impl StreamCache {
         StreamCache { capacity, ..StreamCache::default() }
     }
 
-    /// Whether a call may decide on a copy without a read.
-    pub(crate) fn is_trusted(&self) -> bool {
-        self.staleness < STALENESS_LIMIT
-    }
-
-    /// Counts a call, and returns whether it should put a copy back.
-    pub(crate) fn admit(&mut self) -> bool {
-        self.calls += 1;
-        self.capacity > 0 && (self.is_trusted() || self.calls.is_multiple_of(SAMPLE_INTERVAL))
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.capacity > 0
     }
 
     pub(crate) fn take(&mut self, tag: &str) -> Option<StreamCopy> {
@@ -137,6 +127,7 @@ impl StreamCache {
         // One stream must not evict all others.
         let limit = self.capacity / 2;
         if !copy.is_cacheable
+            || copy.entries.len() <= SHORT_STREAM
             || copy.entries.iter().map(|entry| ENTRY_OVERHEAD + entry.payload.len()).sum::<usize>() > limit
         {
             return;
@@ -152,15 +143,6 @@ impl StreamCache {
         {
             self.take(&oldest);
         }
-    }
-
-    /// Notes whether a copy from the cache turned out to be current.
-    pub(crate) fn record(&mut self, was_current: bool) {
-        self.staleness = if was_current {
-            self.staleness.saturating_sub(1)
-        } else {
-            (self.staleness + STALE_PENALTY).min(2 * STALENESS_LIMIT)
-        };
     }
 }
 

@@ -1,6 +1,6 @@
 //! Streams: the entries with one tag.
 
-use crate::append::{Accepted, Content};
+use crate::append::Content;
 use crate::read::state;
 use crate::{
     AppendError, AppendOptions, Appended, Client, Condition, Entries, Entry, LoadOptions, NewEntry, Query,
@@ -84,17 +84,17 @@ impl EventStream {
         expected: impl Into<Option<u64>>,
         options: AppendOptions,
     ) -> Result<Appended, AppendError> {
-        Ok(self.append_at(entries, expected.into(), String::new(), options).await?.appended)
+        self.append_at(entries, expected.into(), String::new(), options).await
     }
 
-    /// With the `position` of a cached state, the append also requires that this is current, and returns the stored entries.
+    /// With the `position` of a cached state, the append also requires that this state is current.
     pub(crate) async fn append_at(
         &self,
         entries: Vec<NewEntry>,
         expected: Option<u64>,
         position: String,
         mut options: AppendOptions,
-    ) -> Result<Accepted, AppendError> {
+    ) -> Result<Appended, AppendError> {
         if self.tag.is_empty() {
             return Err(AppendError::invalid_argument("the name of a stream must not be empty"));
         }

@@ -24,7 +24,10 @@ function fakeMember() {
     return Object.assign(call, { write, cancel: () => open.delete(call) });
   };
   const unary = async () => ({ response: ALONE });
-  const batcher = new Batcher({ context: new Context(60_000, undefined), unary, duplexStream } as unknown as Channel);
+  const batcher = new Batcher(
+    { context: new Context(60_000, undefined), unary, duplexStream } as unknown as Channel,
+    "linearizable",
+  );
   const load = (tag: string, signal?: AbortSignal) => batcher.page({ from: 1, query: { items: [{ tags: [tag] }] } }, { signal });
   const batch = async (number: number) => {
     for (;;) {

@@ -7,7 +7,7 @@
  */
 import type { ClientDuplexStream, Metadata, ServiceError } from "@grpc/grpc-js";
 import { type Channel, logIdOf, toError } from "./connect.js";
-import type { RequestOptions } from "./context.js";
+import type { Consistency, RequestOptions } from "./context.js";
 import { deadlineError, fromFailure, isRetryable, type SynodError, transportError } from "./errors.js";
 import { retry } from "./retry.js";
 import { Notifier, now, type Signals, timer } from "./wait.js";
@@ -40,17 +40,31 @@ class Batch {
   }
 }
 
-/** The tag of a linearizable load of one stream. */
+/** The tag of a linearizable or sequential load of one stream. */
 function streamOf({ query, consistency, from }: ReadRequest): string | undefined {
   if (toNumber(from) > 1) return undefined;
   const item = query?.items?.length === 1 ? query.items[0] : undefined;
   const tag = item?.tags?.length === 1 && !item.types?.length && !item.categories?.length ? item.tags[0] : undefined;
-  return tag && !consistency && Buffer.byteLength(tag) <= MAX_TAG_BYTES ? tag : undefined;
+  return tag && !consistency?.staleBounded && Buffer.byteLength(tag) <= MAX_TAG_BYTES ? tag : undefined;
 }
 
-/** Requests the pages of loads. */
+/** The batchers of a client. Sequential loads have their own, so that they never wait for a quorum. */
+export class Batchers {
+  readonly channel: Channel;
+  readonly linearizable: Batcher;
+  readonly sequential: Batcher;
+
+  constructor(channel: Channel) {
+    this.channel = channel;
+    this.linearizable = new Batcher(channel, "linearizable");
+    this.sequential = new Batcher(channel, "sequential");
+  }
+}
+
+/** Requests the pages of loads. Its batches have one consistency. */
 export class Batcher {
   readonly channel: Channel;
+  readonly #consistency: Consistency;
   /** The batches that have not been sent. */
   readonly #waiting: Batch[] = [];
   /** The batches without a response, by their ids. */
@@ -61,8 +75,9 @@ export class Batcher {
   #waiters = 0;
   #idleTimer: NodeJS.Timeout | undefined;
 
-  constructor(channel: Channel) {
+  constructor(channel: Channel, consistency: Consistency) {
     this.channel = channel;
+    this.#consistency = consistency;
   }
 
   /** The response to a load's request. */
@@ -114,7 +129,8 @@ export class Batcher {
       this.#inFlight.set(this.#lastId, batch);
       this.#call ??= this.#connect();
       const timeoutMs = Math.max(Math.floor(batch.deadline - now()), 1);
-      this.#call.write({ requestId: this.#lastId, reads: batch.reads, timeoutMs });
+      const consistency = this.channel.context.encodeConsistency(this.#consistency);
+      this.#call.write({ requestId: this.#lastId, consistency, reads: batch.reads, timeoutMs });
     }
   }
 

@@ -2,7 +2,7 @@
 import { Appender } from "./append/appender.js";
 import type { AppendResult } from "./append/job.js";
 import type { AppendOptions } from "./append/request.js";
-import { Batcher } from "./batcher.js";
+import { Batchers } from "./batcher.js";
 import { Checkpoints } from "./checkpoints.js";
 import { Channel, type ConnectionEvent } from "./connect.js";
 import { Consumers } from "./consumers.js";
@@ -42,7 +42,10 @@ export interface ClientOptions {
   timeout?: number | undefined;
   /** A stored result of `logId()`. By default the client binds to the log of its first response. */
   logId?: string | undefined;
-  /** Bounds the memory in which `decide` remembers the entries of streams; 16 MiB by default, and 0 turns that off. */
+  /**
+   * Bounds the memory in which `decide` remembers the entries of long streams; 16 MiB by default. With 0 it remembers nothing,
+   * and always begins with a linearizable read.
+   */
   decideCacheBytes?: number | undefined;
 }
 
@@ -106,7 +109,7 @@ export class Client implements AsyncDisposable {
   /** Saved states of the application. */
   readonly checkpoints: Checkpoints;
   readonly #context: Context;
-  readonly #batcher: Batcher;
+  readonly #batchers: Batchers;
   readonly #requests: Channel;
   readonly #channels: Channel[] = [];
   readonly #appender: Appender;
@@ -121,7 +124,7 @@ export class Client implements AsyncDisposable {
     this.#context = new Context(timeout, logId);
     // Appends and checkpoints have their own connections, so that readers cannot delay them.
     this.#requests = this.#addChannel(target);
-    this.#batcher = new Batcher(this.#requests);
+    this.#batchers = new Batchers(this.#requests);
     this.#appender = new Appender(this.#addChannel(target));
     const cache = new StreamCache(decideCacheBytes ?? DEFAULT_CACHE_BYTES);
     this.#commands = { appender: this.#appender, cache, turns: new Turns() };
@@ -162,12 +165,12 @@ export class Client implements AsyncDisposable {
    * OutcomeUnknownError if that is unknown. A cancelled append may have been appended.
    */
   async append(entry: NewEntry, options?: AppendOptions): Promise<AppendResult> {
-    return (await this.#appender.append([validateEntry(entry, "entry")], options)).appended;
+    return await this.#appender.append([validateEntry(entry, "entry")], options);
   }
 
   /** Appends entries at consecutive indexes, all or none: at most 4,096 entries and 1 MiB. Fails as `append` does. */
   async appendMany(entries: readonly NewEntry[], options?: AppendOptions): Promise<AppendResult> {
-    return (await this.#appender.append(validate.array(entries, "entries", validateEntry), options)).appended;
+    return await this.#appender.append(validate.array(entries, "entries", validateEntry), options);
   }
 
   /**
@@ -185,13 +188,13 @@ export class Client implements AsyncDisposable {
    * Fails with CompactedError if the start has been trimmed: it never returns a part of the history as the whole.
    */
   async load(query: Query, options?: LoadOptions): Promise<Matches> {
-    const { entries, through } = await new StateReader(this.#batcher, query, options).load();
+    const { entries, through } = await new StateReader(this.#batchers, query, options).load();
     return { entries, through };
   }
 
   /** The stream of the entries with this tag. It sends no request: a stream needs no creation. */
   stream(tag: string): EventStream {
-    return new EventStream(this, this.#batcher, this.#commands, tag);
+    return new EventStream(this, this.#batchers, this.#commands, tag);
   }
 
   /** The streams that have entries, in the byte order of their names. All pages show the log at one index. */

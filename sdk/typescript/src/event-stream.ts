@@ -13,8 +13,8 @@ import {
 import type { Appender } from "./append/appender.js";
 import type { AppendResult } from "./append/job.js";
 import { APPEND_OPTIONS, type AppendOptions, rejectUndefined } from "./append/request.js";
-import type { Batcher } from "./batcher.js";
-import { Command } from "./command.js";
+import type { Batchers } from "./batcher.js";
+import { type Call, Command } from "./command.js";
 import { REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import { type Entry, type NewEntry, validateEntry } from "./entry.js";
 import { hasReason, outOfDateError } from "./errors.js";
@@ -74,15 +74,15 @@ const STREAM_APPEND_OPTIONS = { ...APPEND_OPTIONS, expected: validate.integer };
 export class EventStream {
   readonly tag: string;
   readonly #log: Log;
-  readonly #batcher: Batcher;
+  readonly #batchers: Batchers;
   readonly #commands: CommandContext;
 
   /** @internal */
-  constructor(log: Log, batcher: Batcher, commands: CommandContext, tag: string) {
+  constructor(log: Log, batchers: Batchers, commands: CommandContext, tag: string) {
     if (validate.string(tag, "tag") === "") throw new RangeError("tag must not be empty");
     rejectWildcard(tag);
     this.#log = log;
-    this.#batcher = batcher;
+    this.#batchers = batchers;
     this.#commands = commands;
     this.tag = tag;
   }
@@ -97,7 +97,7 @@ export class EventStream {
    * ends before `start - 1`.
    */
   async load(options?: LoadOptions): Promise<History> {
-    const reader = new StateReader(this.#batcher, this.query, options);
+    const reader = new StateReader(this.#batchers, this.query, options);
     const { entries, through } = await reader.load();
     return { entries, version: entries.at(-1)?.index ?? (await reader.earlierVersion(through)) };
   }
@@ -117,7 +117,7 @@ export class EventStream {
       position,
     });
     if (snapshot?.position && snapshot.version > 0) {
-      const reader = new StateReader(this.#batcher, this.query, { ...request, start: snapshot.version + 1 });
+      const reader = new StateReader(this.#batchers, this.query, { ...request, start: snapshot.version + 1 });
       const loaded = await reader.readPages(snapshot.position).catch((error: unknown) => {
         if (hasReason(error, "OTHER_LOG")) return "changed";
         throw error;
@@ -132,7 +132,7 @@ export class EventStream {
         throw outOfDateError(`the stream, or entries that the snapshot lacks, may have expired: ${advice}`);
       }
     }
-    return advance(initial, 0, await new StateReader(this.#batcher, this.query, request).load());
+    return advance(initial, 0, await new StateReader(this.#batchers, this.query, request).load());
   }
 
   /**
@@ -140,8 +140,8 @@ export class EventStream {
    * comes first, it decides again, so `decide` must have no side effects. After the timeout that is a ConditionFailedError.
    * For options that depend on the state, it returns a `Change`.
    *
-   * A client's calls for one stream take turns. Without a snapshot, the client remembers the stream's entries, so `decide` may first
-   * get an earlier state; its result counts only if that state proves to be current.
+   * A client's calls for one stream take turns. Without a snapshot, `decide` first gets the state that the client's own member
+   * has, which may be out of date; its result counts only if that state proves to be current.
    *
    * A `key` names the command. If an append has used it, `decide` is not called, and the result has that append's indexes as a
    * duplicate.
@@ -162,12 +162,13 @@ export class EventStream {
     const request = { timeout, signal };
     const { appender, cache, turns } = this.#commands;
     return await turns.run(this.tag, [signal], timeout, async () => {
-      const command = new Command({
+      const call: Call<S> = {
         aggregate,
         deadline,
         signal,
         decide: (state) => ({ ...append, ...validateChange(decide(state), append) }),
-        reader: (start) => new StateReader(this.#batcher, this.query, { ...request, start }),
+        hasConditions: append.conditions !== undefined,
+        reader: (start, consistency) => new StateReader(this.#batchers, this.query, { ...request, start, consistency }),
         append: ({ entries, ...rest }, expected, position) =>
           appender.append(
             validate.array(entries, "entries", validateEntry),
@@ -175,8 +176,9 @@ export class EventStream {
             position,
           ),
         firstResult: key && (() => this.#firstResult({ key, mintedAt }, request)),
-      });
-      if (!snapshot) return command.runWithCache(cache, this.tag);
+      };
+      const command = new Command(call, cache);
+      if (!snapshot) return command.runWithCache(this.tag);
       const reload = (previous: Snapshot<S>) => this.fold(aggregate, { ...request, snapshot: previous });
       return command.run(await reload(snapshot), reload);
     });
@@ -187,7 +189,7 @@ export class EventStream {
    * on a state that has its own entries.
    */
   async #firstResult(key: wire.IdempotencyKey, options: RequestOptions): Promise<AppendResult | undefined> {
-    const { channel } = this.#batcher;
+    const { channel } = this.#batchers;
     const request = { key, stream: this.tag, consistency: channel.context.encodeConsistency("sequential") };
     const { appended } = await channel.request("Log/LookupKey", request, options);
     if (!appended) return undefined;

@@ -1,5 +1,5 @@
 /** State reads: what streams are now. The member decides whether a copy is still valid, and the reader obeys its resets. */
-import type { Batcher } from "./batcher.js";
+import type { Batcher, Batchers } from "./batcher.js";
 import type { Channel } from "./connect.js";
 import { CONSISTENCY_OPTIONS, type ConsistencyOptions, type RequestOptions } from "./context.js";
 import { decodeEntry, type Entry } from "./entry.js";
@@ -65,9 +65,9 @@ export class StateReader {
   readonly #start: number;
   readonly #options: ConsistencyOptions;
 
-  constructor(batcher: Batcher, query: unknown, given: unknown) {
+  constructor(batchers: Batchers, query: unknown, given: unknown) {
     const { start = 1, ...options } = validate.options(given, LOAD_OPTIONS);
-    this.#batcher = batcher;
+    this.#batcher = options.consistency === "sequential" ? batchers.sequential : batchers.linearizable;
     this.#query = encodeQuery(validateQuery(query, "query"));
     this.#start = start;
     this.#options = options;

@@ -1,19 +1,14 @@
 /**
- * What `decide` remembers: the entries of streams, and not their states. So all aggregates can share them, and the application
- * never holds anything that a later decision depends on (docs: design/sdks.md, "Deciding on a stream").
+ * What `decide` remembers: the entries of long streams, and not their states. So all aggregates can share them, and the
+ * application never holds anything that a later decision depends on (docs: design/sdks.md, "Deciding on a stream").
  */
 import type { Entry } from "./entry.js";
 
 export const DEFAULT_CACHE_BYTES = 16 << 20;
 /** The approximate memory of an entry or a stream, and of a text, besides their bytes. */
 const [ENTRY_OVERHEAD, TEXT_OVERHEAD] = [512, 32];
-/**
- * A stale copy raises the staleness by the penalty, and a current one lowers it by 1. So copies stop being trusted when more than
- * a quarter are stale.
- */
-const [STALE_PENALTY, STALENESS_LIMIT] = [3, 16];
-/** While they are not trusted, one in so many calls keeps its copy, to notice when that changes. */
-const SAMPLE_INTERVAL = 8;
+/** A stream of up to so many entries is loaded again as a whole, because such loads are batched. */
+export const SHORT_STREAM = 64;
 
 /** All entries of a stream, as they were at the index `through`. It has one owner: the cache, or a call. */
 export class StreamCopy {
@@ -36,6 +31,16 @@ export class StreamCopy {
 
   get version(): number {
     return this.entries.at(-1)?.index ?? 0;
+  }
+
+  /**
+   * Tells two states of a stream apart. Without a new version, entries can only vanish, lose tags or be redacted, and each of
+   * these lowers the number of parts.
+   */
+  revision(): string {
+    let parts = 0;
+    for (const entry of this.entries) parts += entry.tags.length + (entry.redacted ? 1 : 2);
+    return `${this.version}/${parts}`;
   }
 
   extend(entries: readonly Entry[], through: number): void {
@@ -74,22 +79,18 @@ export class StreamCache {
   /** The oldest comes first. */
   readonly #copies = new Map<string, StreamCopy>();
   #size = 0;
-  #staleness = 0;
-  #calls = 0;
 
   constructor(capacity: number) {
     this.#capacity = capacity;
   }
 
-  /** Whether a call may decide on a copy without a read. */
-  get isTrusted(): boolean {
-    return this.#staleness < STALENESS_LIMIT;
+  get isEnabled(): boolean {
+    return this.#capacity > 0;
   }
 
-  /** Counts a call, and returns whether it should put a copy back. */
-  admit(): boolean {
-    this.#calls += 1;
-    return this.#capacity > 0 && (this.isTrusted || this.#calls % SAMPLE_INTERVAL === 0);
+  /** Whether a copy is worth keeping. A short one would be loaded again anyway. */
+  wants(copy: StreamCopy): boolean {
+    return this.isEnabled && copy.isCacheable && copy.entries.length > SHORT_STREAM;
   }
 
   take(tag: string): StreamCopy | undefined {
@@ -100,7 +101,7 @@ export class StreamCache {
   }
 
   put(tag: string, copy: StreamCopy): void {
-    if (!copy.isCacheable) return;
+    if (!this.wants(copy)) return;
     // One stream must not evict all others.
     const limit = this.#capacity / 2;
     copy.detach(limit);
@@ -109,10 +110,5 @@ export class StreamCache {
     this.#copies.set(tag, copy);
     this.#size += copy.size;
     while (this.#size > this.#capacity) this.take(this.#copies.keys().next().value as string);
-  }
-
-  /** Notes whether a copy from the cache turned out to be current. */
-  record(wasCurrent: boolean): void {
-    this.#staleness = Math.min(Math.max(this.#staleness + (wasCurrent ? -1 : STALE_PENALTY), 0), 2 * STALENESS_LIMIT);
   }
 }

@@ -29,6 +29,8 @@ test("racing decisions each see all earlier ones", async () => {
 test("decisions remember nothing that the application can change, and an aborted one gives up its turn", async () => {
   await using cluster = await startCluster({ replicas: 1 });
   const stream = cluster.client().stream("a");
+  // Only a long stream is remembered.
+  await stream.appendMany(Array(100).fill(""));
   const vandal: Aggregate<string> = {
     initial: "",
     evolve(text, entry) {
@@ -43,7 +45,7 @@ test("decisions remember nothing that the application can change, and an aborted
   const states = [decide(), decide(abort.signal), decide(), decide(), decide()];
   abort.abort("aborted");
   assert.deepEqual(await Promise.all(states), ["", "aborted", "a", "aa", "aaa"]);
-  assert.equal((await stream.decide(counter, () => ["b"])).snapshot.state, 4);
+  assert.equal((await stream.decide(counter, () => ["b"])).snapshot.state, 104);
 });
 
 test("streams do not share the initial state", async () => {

@@ -128,6 +128,14 @@ def _advance(aggregate: Aggregate[S], old: Snapshot[S], loaded: Loaded) -> Snaps
     return Snapshot(reduce(aggregate.evolve, loaded.entries, old.state), version, loaded.position)
 
 
+def is_conflict(error: NotAppendedError) -> bool:
+    """Whether an append may succeed after another read."""
+    # With CONFLICT/KEY, a concurrent attempt of this command came first. The next lookup finds it.
+    return error.reason in (Reason.CONDITION_FAILED, Reason.COMPACTED) or (
+        (error.reason, error.resource) == (Reason.CONFLICT, Resource.KEY)
+    )
+
+
 class Attempts(Generic[S]):
     """The function and the options of a call of `decide`, and when it tries again."""
 
@@ -140,7 +148,7 @@ class Attempts(Generic[S]):
         # The options are validated even if nothing will be appended.
         self.key = AppendRequest("decide", [b""], options).key if options else None
         self.timeout, self._has_failed = timeout, False
-        self._options = options
+        self._options, self.has_conditions = options, bool(options.get("conditions"))
         self._decide, self.deadline, self._backoff = decide, time.monotonic() + timeout, Backoff(0.002, 0.2)
 
     def first_result(self, connection: Connection, tag: str) -> Appended | None:
@@ -164,11 +172,7 @@ class Attempts(Generic[S]):
 
     def delay(self, error: NotAppendedError) -> float:
         """The seconds until the next attempt. Raises the error if there is to be none."""
-        # With CONFLICT/KEY, a concurrent attempt of this command came first. The next lookup finds it.
-        is_conflict = error.reason in (Reason.CONDITION_FAILED, Reason.COMPACTED) or (
-            (error.reason, error.resource) == (Reason.CONFLICT, Resource.KEY)
-        )
-        if not is_conflict or time.monotonic() >= self.deadline:
+        if not is_conflict(error) or time.monotonic() >= self.deadline:
             raise error
         delay = self._backoff.next() if self._has_failed else 0.0
         self._has_failed = True

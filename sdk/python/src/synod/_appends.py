@@ -26,6 +26,7 @@ from synod._append_request import AppendRequest
 from synod._connection import Connection, log_id_in, next_timeout
 from synod._errors import (
     AttemptError,
+    ConditionFailedError,
     NotAppendedError,
     Reason,
     SynodError,
@@ -170,6 +171,9 @@ class Appender:
             except IndexError:
                 return
             try:
+                if isinstance(outcome, ConditionFailedError):
+                    # A sequential read that follows must include the conflict, or the retry would fail again.
+                    self._connection.observe(outcome.conflict)
                 if isinstance(outcome, SynodError):
                     future.set_exception(outcome)
                 else:

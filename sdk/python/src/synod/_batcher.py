@@ -20,6 +20,7 @@ from typing import cast
 
 from synod._connection import Connection
 from synod._errors import AttemptError, Reason, SynodError, from_failure, transport
+from synod._reads import Consistency, consistency_of
 from synod._threads import Scope
 from synod.v1 import log_pb2
 
@@ -58,11 +59,11 @@ def timed_out() -> AttemptError:
 
 
 def _batched(request: log_pb2.ReadRequest) -> log_pb2.ReadRequest | None:
-    """A linearizable load of one stream, as a batch has it."""
+    """A linearizable or sequential load of one stream, as a batch has it."""
     if getattr(request, "from") > 1:
         return None
     items = request.query.items
-    if request.HasField("consistency") or len(items) != 1 or items[0].types or len(items[0].tags) != 1:
+    if request.consistency.HasField("stale_bounded") or len(items) != 1 or items[0].types or len(items[0].tags) != 1:
         return None
     tag = items[0].tags[0]
     if items[0].categories or not can_batch(tag):
@@ -80,10 +81,11 @@ def _finish(loads: Iterable[Load], failure: AttemptError | None) -> None:
 
 
 class Batcher:
-    """Requests the pages of loads."""
+    """Requests the pages of loads. Its batches have one consistency."""
 
-    def __init__(self, connection: Connection) -> None:
+    def __init__(self, connection: Connection, consistency: Consistency) -> None:
         self.connection = connection
+        self._consistency: Consistency = consistency
         self._lock = threading.Lock()
         self._waiting: deque[Load] = deque()
         #: The batches without a response, by their ids.
@@ -133,7 +135,12 @@ class Batcher:
             request_id, left = next(self._next_id), max(load.deadline for load in loads) - time.monotonic()
             self._in_flight[request_id] = loads
             reads, timeout_ms = [load.request for load in loads], max(int(left * 1000), 1)
-            self._requests.put(log_pb2.ReadStreamRequest(request_id=request_id, reads=reads, timeout_ms=timeout_ms))
+            consistency = consistency_of(self._consistency, self.connection)
+            self._requests.put(
+                log_pb2.ReadStreamRequest(
+                    request_id=request_id, consistency=consistency, reads=reads, timeout_ms=timeout_ms
+                )
+            )
 
     def _take(self) -> list[Load]:
         loads: list[Load] = []
@@ -190,3 +197,12 @@ class Batcher:
             lost, self._in_flight, self._requests = self._in_flight, {}, None
             self._send_ready()
         _finish(itertools.chain.from_iterable(lost.values()), failure)
+
+
+class Batchers:
+    """The batchers of a client. Sequential loads have their own, so that they never wait for a quorum."""
+
+    def __init__(self, connection: Connection) -> None:
+        self.connection = connection
+        self.linearizable = Batcher(connection, "linearizable")
+        self.sequential = Batcher(connection, "sequential")

@@ -14,7 +14,7 @@ from synod import _reads, _subscription, _validate
 from synod._aggregate import Aggregate, Attempts, Change, Decision, S, Snapshot, fold
 from synod._append_request import AppendOptions, AppendRequest, Payload, StreamAppendOptions, stream_options, tombstone
 from synod._appends import Appender, AppendFuture
-from synod._batcher import Batcher
+from synod._batcher import Batchers
 from synod._checkpoints import Checkpoints
 from synod._command import Command, CommandContext, Runtime, run_blocking
 from synod._connection import Connection
@@ -92,8 +92,8 @@ class Client:
     `log_id`, or else to the log of its first response; against another log its requests fail with OTHER_LOG. It connects
     at the first request, and reconnects by itself.
 
-    `decide_cache_bytes` bounds the memory in which `EventStream.decide` remembers the entries of streams, so that it can
-    append without loading them again; 0 turns that off."""
+    `decide_cache_bytes` bounds the memory in which `EventStream.decide` remembers the entries of long streams, so that it
+    loads only their new entries. With 0 it remembers nothing, and always begins with a linearizable read."""
 
     def __init__(
         self,
@@ -107,8 +107,8 @@ class Client:
         cache = StreamCache(_validate.integer("decide_cache_bytes", decide_cache_bytes))
         self._connection = Connection(Target(socket, endpoint), timeout, log_id)
         self._appender = Appender(self._connection)
-        self._batcher = Batcher(self._connection)
-        self._commands = CommandContext(self._appender, self._batcher, cache)
+        self._batchers = Batchers(self._connection)
+        self._commands = CommandContext(self._appender, self._batchers, cache)
         #: Durable named positions that hold back trimming.
         self.consumers = Consumers(self._connection)
         #: Saved states of the application.
@@ -201,7 +201,7 @@ class Client:
         Raises CompactedError if `start` has been trimmed: it never returns a part of the history as the whole. A `start`
         after 1 continues your copy of the earlier matches, so it also raises that if a deletion, a redaction or an expiry may
         have made the copy out of date. Tombstones and expired entries are left out."""
-        loaded = StateReader(self._batcher, query, consistency, timeout).load(start)
+        loaded = StateReader(self._batchers, query, consistency, timeout).load(start)
         return Matches(loaded.entries, loaded.through)
 
     def stream(self, tag: str) -> EventStream:
@@ -402,7 +402,7 @@ class EventStream:
         """The stream's entries from the index `start`, and its version.
 
         Raises CompactedError as `Client.load` does, and BEYOND_TAIL if the log ends before `start - 1`."""
-        reader = StateReader(self._client._batcher, self.query, consistency, timeout)
+        reader = StateReader(self._client._batchers, self.query, consistency, timeout)
         loaded = reader.load(start)
         entries = loaded.entries
         version = entries[-1].index if entries else reader.version_before(start, loaded.through)
@@ -415,7 +415,7 @@ class EventStream:
         stream that was deleted or redacted since is ignored. A snapshot keeps the effect of entries that have expired.
 
         It fails as `load` does, and with CompactedError if the stream, or entries that the snapshot lacks, may have expired."""
-        reader = StateReader(self._client._batcher, self.query, "linearizable", timeout)
+        reader = StateReader(self._client._batchers, self.query, "linearizable", timeout)
         return fold(aggregate, snapshot, reader)
 
     def decide(
@@ -431,8 +431,8 @@ class EventStream:
         ConditionFailedError. `snapshot` is as in `fold`, and the options are those of an append without a condition.
         For options that depend on the state, `decide` returns a `Change`.
 
-        A client's calls for one stream take turns. Without a snapshot, the client remembers the stream's entries, so
-        `decide` may first get an earlier state; its result counts only if that state proves to be current.
+        A client's calls for one stream take turns. Without a snapshot, `decide` first gets the state that the client's
+        own member has, which may be out of date; its result counts only if that state proves to be current.
 
         A `key` names the command. If an append has used it, `decide` is not called, and the result has that append's
         indexes as a duplicate."""

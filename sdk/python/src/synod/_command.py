@@ -11,21 +11,32 @@ from functools import partial, reduce
 from typing import Any, Generic, TypeVar, cast
 
 from synod import _turns
-from synod._aggregate import Aggregate, Attempts, Decision, S, Snapshot, check_arguments, fold, initial_state
+from synod._aggregate import (
+    Aggregate,
+    Attempts,
+    Decision,
+    S,
+    Snapshot,
+    check_arguments,
+    fold,
+    initial_state,
+    is_conflict,
+)
 from synod._append_request import AppendOptions, AppendRequest, Payload, stream_options
 from synod._appends import Appender, AppendFuture
-from synod._batcher import Batcher
-from synod._errors import NotAppendedError, Reason, SynodError, is_retryable
-from synod._ordered import Appended, Stored
+from synod._batcher import Batchers
+from synod._errors import CompactedError, NotAppendedError, Reason, SynodError, is_retryable
+from synod._ordered import Appended
 from synod._query import Query
-from synod._reads import decode_entry
+from synod._reads import Consistency
 from synod._state import Loaded, StateReader
-from synod._stream_cache import StreamCache, StreamCopy
+from synod._stream_cache import SHORT_STREAM, StreamCache, StreamCopy
 
 T = TypeVar("T")
 
-#: A stream of up to so many entries is loaded again as a whole, because such loads are batched.
-_SHORT_STREAM = 64
+#: The attempts on the state of the client's own member. If that member lags, the first one conflicts, and the second has
+#: the entry that it lacked.
+_LOCAL_ATTEMPTS = 2
 #: A fold of more entries would block an event loop for too long.
 _INLINE_ENTRIES = 1_024
 
@@ -79,9 +90,25 @@ class CommandContext:
     """What the commands of a client share."""
 
     appender: Appender
-    batcher: Batcher
+    batchers: Batchers
     cache: StreamCache
     turns: _turns.Turns = field(default_factory=_turns.Turns)
+
+
+@dataclass
+class _Unproven(Generic[S]):
+    """The result of an attempt that has appended nothing, and so may be due to a state that was out of date."""
+
+    #: The revision of the entries on which it was decided.
+    basis: tuple[int, int]
+    #: An exception, or the state of a decision without entries.
+    result: Exception | Snapshot[S]
+
+    def confirm(self) -> Decision[S]:
+        """Returns or raises the result, now that its state has proved to be current."""
+        if isinstance(self.result, Exception):
+            raise self.result
+        return Decision(self.result, None)
 
 
 class Command(Generic[S]):
@@ -90,14 +117,10 @@ class Command(Generic[S]):
     def __init__(
         self, context: CommandContext, runtime: Runtime, tag: str, aggregate: Aggregate[S], attempts: Attempts[S]
     ) -> None:
-        self._context, self._runtime, self._connection = context, runtime, context.batcher.connection
+        self._context, self._runtime, self._connection = context, runtime, context.batchers.connection
         self._tag, self._aggregate, self._attempts = tag, aggregate, attempts
         #: The entries that the state is built from, unless it continues a snapshot of the application.
         self._known = StreamCopy()
-        #: Whether they go to the cache afterwards.
-        self._should_keep = False
-        #: The log has rejected an append that was decided on the remembered entries.
-        self._was_stale = False
 
     async def run(self, snapshot: Snapshot[S] | None) -> Decision[S]:
         """Runs the command in its turn."""
@@ -112,8 +135,7 @@ class Command(Generic[S]):
                 return await self._run_with_cache()
             return await self._decide(await self._continue_snapshot(snapshot), self._continue_snapshot)
         finally:
-            if self._should_keep:
-                self._context.cache.put(self._tag, self._known)
+            self._context.cache.put(self._tag, self._known)
             self._context.turns.leave(turn)
 
     async def _wait_for(self, turn: _turns.Turn) -> None:
@@ -126,39 +148,59 @@ class Command(Generic[S]):
 
     async def _run_with_cache(self) -> Decision[S]:
         cache = self._context.cache
-        self._known, is_trusted, self._should_keep = cache.take(self._tag)
-        was_cached, version = self._known.is_cacheable, self._known.version
-        # A command with a key must not be decided if the key was used, which only a read can tell.
-        if is_trusted and self._attempts.key is None and (decision := await self._speculate()):
-            cache.record(was_current=True)
-            return decision
-        current = await self._reload(None)
-        if was_cached:
-            cache.record(was_current=self._known.is_cacheable and version == current.version and not self._was_stale)
-        return await self._decide(current, self._reload)
+        self._known, earlier = cache.take(self._tag), None
+        # A command with a key must not be decided if the key was used, which only a linearizable read can tell.
+        if cache.capacity > 0 and self._attempts.key is None and not self._attempts.has_conditions:
+            earlier = await self._attempt_locally()
+        if isinstance(earlier, Decision):
+            return earlier
+        await self._refresh("linearizable")
+        if earlier is not None and earlier.basis == self._known.revision():
+            return earlier.confirm()
+        return await self._decide(await self._fold(None, 0), self._reload)
 
-    async def _speculate(self) -> Decision[S] | None:
-        """Makes an attempt on the remembered entries. The condition protects only a decision that is appended, so any
-        other result is discarded, even an exception: a stale state may be its cause."""
-        try:
-            current = await self._fold(None, 0)
-            entries, options = self._attempts.decide(current.state)
-            if not entries or options.get("conditions"):
+    async def _attempt_locally(self) -> Decision[S] | _Unproven[S] | None:
+        """Decides on the state that the client's own member has, which costs no round trip between members. That state may
+        be out of date, and only an append proves that it was not. Without one, the command needs a linearizable read."""
+        for attempt in range(_LOCAL_ATTEMPTS):
+            before = self._known.version
+            try:
+                await self._refresh("sequential")
+            except CompactedError:
                 return None
-            request = self._request(current, entries, options)
-        except Exception:
-            return None
-        try:
-            return Decision(current, await self._append(request))
-        except NotAppendedError as error:
-            if is_retryable(error):
-                raise
-            self._was_stale = error.reason == Reason.CONDITION_FAILED
-            return None
+            # No condition notices that an entry has expired.
+            if not self._known.is_cacheable:
+                self._known = StreamCopy()
+                return None
+            # The position has caused the conflict, and may do so again while other streams are being deleted.
+            if attempt > 0 and self._known.version == before:
+                return None
+            try:
+                current = await self._fold(None, 0)
+                entries, options = self._attempts.decide(current.state)
+                if not entries:
+                    return _Unproven(self._known.revision(), current)
+                # A position needs the stream's version as the only condition.
+                if options.get("conditions"):
+                    return None
+                request = self._request(current, entries, options)
+            except Exception as error:
+                return _Unproven(self._known.revision(), error)
+            request.fields["conditions"][0].position = current.position
+            try:
+                return Decision(current, await self._append(request))
+            except NotAppendedError as error:
+                if is_conflict(error):
+                    continue
+                if is_retryable(error):
+                    raise
+                return _Unproven(self._known.revision(), error)
+        return None
 
     async def _decide(
         self, current: Snapshot[S], reload: Callable[[Snapshot[S]], Coroutine[Any, Any, Snapshot[S]]]
     ) -> Decision[S]:
+        """Decides on states that were read linearizably, and so need no position."""
         attempts, runtime = self._attempts, self._runtime
         while True:
             lookup = partial(attempts.first_result, self._connection, self._tag)
@@ -172,32 +214,34 @@ class Command(Generic[S]):
             except NotAppendedError as error:
                 if delay := attempts.delay(error):
                     await runtime.wait(Future(), delay)
-            # The position may have been the cause, and a state that was just read needs none.
-            self._should_keep = self._known.is_cacheable = False
             current = await reload(current)
 
-    def _reader(self) -> StateReader:
-        return StateReader(self._context.batcher, Query(tags=[self._tag]), "linearizable", self._attempts.timeout)
+    def _reader(self, consistency: Consistency) -> StateReader:
+        return StateReader(self._context.batchers, Query(tags=[self._tag]), consistency, self._attempts.timeout)
 
     async def _continue_snapshot(self, snapshot: Snapshot[S]) -> Snapshot[S]:
-        return await self._runtime.call(partial(fold, self._aggregate, snapshot, self._reader()))
+        return await self._runtime.call(partial(fold, self._aggregate, snapshot, self._reader("linearizable")))
 
-    async def _reload(self, previous: Snapshot[S] | None) -> Snapshot[S]:
-        """The current state, by a linearizable read. `previous` is that of the known entries."""
-        reader, old, self._known = self._reader(), self._known, StreamCopy()
+    async def _reload(self, previous: Snapshot[S]) -> Snapshot[S]:
+        """The current state. `previous` is that of the known entries."""
+        kept = await self._refresh("linearizable")
+        return await self._fold(previous if kept else None, kept)
+
+    async def _refresh(self, consistency: Consistency) -> int:
+        """Reads the stream, and returns how many of the known entries it has kept."""
+        reader, old, self._known = self._reader(consistency), self._known, StreamCopy()
         kept = len(old.entries)
-        if kept > _SHORT_STREAM and await self._runtime.call(partial(_extend, old, reader)):
+        if kept > SHORT_STREAM and await self._runtime.call(partial(_extend, old, reader)):
             self._known = old
-            return await self._fold(previous, kept if previous else 0)
+            return kept
         loaded = await self._runtime.load(reader, self._tag)
         self._known = StreamCopy(loaded.entries, loaded.through, loaded.position, loaded.is_cacheable)
-        return await self._fold(None, 0)
+        return 0
 
     async def _fold(self, previous: Snapshot[S] | None, position: int) -> Snapshot[S]:
         """Applies the known entries from a position on."""
         known, state = self._known, previous.state if previous else initial_state(self._aggregate)
-        is_shared = known.headers or (self._should_keep and known.is_cacheable)
-        entries = (known.lend() if is_shared else known.entries)[position:]
+        entries = (known.lend() if self._context.cache.wants(known) else known.entries)[position:]
 
         def evolve() -> S:
             return reduce(self._aggregate.evolve, entries, state)
@@ -206,27 +250,10 @@ class Command(Generic[S]):
         return Snapshot(result, known.version, known.position)
 
     def _request(self, current: Snapshot[S], entries: Sequence[Payload], options: AppendOptions) -> AppendRequest:
-        request = AppendRequest("decide", entries, stream_options(self._tag, {**options, "expected": current.version}))
-        # A position needs the stream's version as the only condition.
-        self._should_keep = self._should_keep and not options.get("conditions")
-        if self._should_keep and self._known.is_cacheable:
-            request.fields["conditions"][0].position = self._known.position
-        return request
+        return AppendRequest("decide", entries, stream_options(self._tag, {**options, "expected": current.version}))
 
     async def _append(self, request: AppendRequest) -> Appended:
-        """Appends, and updates the copy. That is lost if the outcome is unknown, also after a cancellation."""
-        known, self._known = self._known, StreamCopy()
-        try:
-            done = await self._runtime.appended(self._context.appender.submit(request, self._attempts.timeout))
-        except NotAppendedError:
-            self._known = known
-            raise
-        if not isinstance(done, Stored):
-            return done
-        if not done.duplicate and not any(entry.tombstone for entry in done.entries):
-            known.entries.extend(map(decode_entry, done.entries))
-            known.through, self._known = done.last_index, known
-        return Appended(done.first_index, done.last_index, done.duplicate)
+        return await self._runtime.appended(self._context.appender.submit(request, self._attempts.timeout))
 
 
 def _extend(copy: StreamCopy, reader: StateReader) -> bool:

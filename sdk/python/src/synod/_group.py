@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from synod._errors import AttemptError, from_failure, transport
 from synod._keyed import KeyedAppend
-from synod._ordered import Appended, Stored
+from synod._ordered import Appended
 from synod.v1 import log_pb2
 
 MAX_APPENDS, _MAX_BYTES = 256, 256 << 10
@@ -62,8 +62,6 @@ def _decode_one(outcome: log_pb2.AppendOutcome) -> Appended | AttemptError:
     if not outcome.HasField("appended"):
         return from_failure(outcome.failure) if outcome.HasField("failure") else _unknown()
     done = outcome.appended
-    if stored := outcome.stored:
-        return Stored(done.first_index, done.last_index, done.duplicate, stored)
     return Appended(done.first_index, done.last_index, done.duplicate)
 
 

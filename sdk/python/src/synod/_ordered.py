@@ -22,7 +22,6 @@ from __future__ import annotations
 
 import enum
 from collections import deque
-from collections.abc import Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass, field
 from typing import Any
@@ -77,14 +76,6 @@ class Appended:
     def count(self) -> int:
         """The number of entries."""
         return self.last_index - self.first_index + 1
-
-
-@dataclass(frozen=True)
-class Stored(Appended):
-    """The outcome of an append with a state token. It does not leave this package."""
-
-    #: Its entries, as a read returns them.
-    entries: Sequence[log_pb2.Entry]
 
 
 class FailureKind(enum.Enum):

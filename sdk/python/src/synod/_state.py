@@ -6,7 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from synod import _reads, _validate
-from synod._batcher import Batcher
+from synod._batcher import Batchers
 from synod._connection import Connection
 from synod._errors import CompactedError, Reason, SynodError
 from synod._query import Query, encode_query
@@ -42,8 +42,9 @@ def _changed_during_read() -> CompactedError:
 class StateReader:
     """The state reads of one query."""
 
-    def __init__(self, batcher: Batcher, query: Query, consistency: Consistency, timeout: float | None) -> None:
-        self.batcher, self._connection = batcher, batcher.connection
+    def __init__(self, batchers: Batchers, query: Query, consistency: Consistency, timeout: float | None) -> None:
+        self.batcher = batchers.sequential if consistency == "sequential" else batchers.linearizable
+        self._connection = batchers.connection
         self._query, self.timeout = encode_query("query", query), self._connection.timeout(timeout)
         self._consistency: Consistency = consistency
 

@@ -1,5 +1,5 @@
-"""What `decide` remembers: the entries of streams, and not their states. So all aggregates can share them, and the
-application never holds anything that a later decision depends on (docs: design/sdks.md, "Deciding on a stream")."""
+"""What `decide` remembers: the entries of long streams, and not their states. So all aggregates can share them, and
+the application never holds anything that a later decision depends on (docs: design/sdks.md, "Deciding on a stream")."""
 
 from __future__ import annotations
 
@@ -12,11 +12,8 @@ from synod._reads import Entry
 DEFAULT_BYTES = 16 << 20
 #: The approximate memory of an entry or a stream, and of a text, besides their bytes.
 _ENTRY_OVERHEAD, _TEXT_OVERHEAD = 448, 64
-#: A stale copy raises the staleness by the penalty, and a current one lowers it by 1. So copies stop being trusted when
-#: more than a quarter are stale.
-_STALE_PENALTY, _STALENESS_LIMIT = 3, 16
-#: While they are not trusted, one in so many calls keeps its copy, to notice when that changes.
-_SAMPLE_INTERVAL = 8
+#: A stream of up to so many entries is loaded again as a whole, because such loads are batched.
+SHORT_STREAM = 64
 
 
 @dataclass
@@ -38,6 +35,12 @@ class StreamCopy:
         """The index of its last entry; 0 if there is none."""
         return self.entries[-1].index if self.entries else 0
 
+    def revision(self) -> tuple[int, int]:
+        """Tells two states of a stream apart. Without a new version, entries can only vanish, lose tags or be redacted,
+        and each of these lowers the number of parts."""
+        parts = sum(len(entry.tags) + (1 if entry.redacted else 2) for entry in self.entries)
+        return self.version, parts
+
     def record_new_entries(self) -> None:
         """Updates `size` and `headers`."""
         for entry in self.entries[len(self.headers) :]:
@@ -58,20 +61,20 @@ class StreamCache:
     """The most recently used copies. They need no log id, because a client is bound to one log permanently."""
 
     def __init__(self, capacity: int) -> None:
-        self._capacity = capacity
+        self.capacity = capacity
         #: Reentrant, because the garbage collector may end an abandoned call at any time.
         self._lock = threading.RLock()
         self._copies: OrderedDict[str, StreamCopy] = OrderedDict()
-        self._size = self._staleness = self._calls = 0
+        self._size = 0
 
-    def take(self, tag: str) -> tuple[StreamCopy, bool, bool]:
-        """Removes and returns a stream's copy, which is empty if there is none. It also returns whether the call may
-        decide on it without a read, and whether the call should put a copy back."""
+    def wants(self, copy: StreamCopy) -> bool:
+        """Whether a copy is worth keeping. A short one would be loaded again anyway."""
+        return self.capacity > 0 and copy.is_cacheable and len(copy.entries) > SHORT_STREAM
+
+    def take(self, tag: str) -> StreamCopy:
+        """Removes and returns a stream's copy, which is empty if there is none."""
         with self._lock:
-            self._calls += 1
-            copy, is_useful = self._remove(tag), self._staleness < _STALENESS_LIMIT
-            should_keep = self._capacity > 0 and (is_useful or self._calls % _SAMPLE_INTERVAL == 0)
-        return copy or StreamCopy(), is_useful and copy is not None, should_keep
+            return self._remove(tag) or StreamCopy()
 
     def _remove(self, tag: str) -> StreamCopy | None:
         if (copy := self._copies.pop(tag, None)) is not None:
@@ -79,22 +82,16 @@ class StreamCache:
         return copy
 
     def put(self, tag: str, copy: StreamCopy) -> None:
-        """Remembers a copy, if it is cacheable."""
-        if not copy.is_cacheable:
+        """Remembers a copy, if it is worth keeping."""
+        if not self.wants(copy):
             return
         copy.record_new_entries()
         # One stream must not evict all others.
-        if copy.size > self._capacity // 2:
+        if copy.size > self.capacity // 2:
             return
         with self._lock:
             self._remove(tag)
             self._copies[tag] = copy
             self._size += copy.size
-            while self._size > self._capacity:
+            while self._size > self.capacity:
                 self._remove(next(iter(self._copies)))
-
-    def record(self, was_current: bool) -> None:
-        """Notes whether a copy from the cache turned out to be current."""
-        with self._lock:
-            change = -1 if was_current else _STALE_PENALTY
-            self._staleness = min(max(self._staleness + change, 0), 2 * _STALENESS_LIMIT)

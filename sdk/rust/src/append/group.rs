@@ -1,7 +1,7 @@
 //! Groups of appends. A message costs far more than a small append, so the appends that wait share one. Each keeps its own
 //! sequence number or key, and has its own outcome (docs: design/appends.md, "Groups of appends").
 
-use super::{Accepted, Attempt, transport_error};
+use super::{Attempt, transport_error};
 use crate::error::RequestError;
 use std::time::Duration;
 use synod_proto::v1::{
@@ -72,9 +72,9 @@ pub(super) fn decode(response: AppendStreamResponse, count: usize) -> Vec<Attemp
     }
 }
 
-fn decode_one(AppendOutcome { appended, failure, stored }: AppendOutcome) -> Attempt {
+fn decode_one(AppendOutcome { appended, failure, .. }: AppendOutcome) -> Attempt {
     match appended {
-        Some(appended) => Attempt::Appended(Accepted { appended: appended.into(), stored }),
+        Some(appended) => Attempt::Appended(appended.into()),
         None => failure.map_or_else(unknown, failed),
     }
 }

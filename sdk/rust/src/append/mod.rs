@@ -193,18 +193,10 @@ impl From<v1::AppendResponse> for Appended {
     }
 }
 
-/// A successful append.
-#[derive(Debug)]
-pub(crate) struct Accepted {
-    pub(crate) appended: Appended,
-    /// For an append with a state token, its entries as a read returns them.
-    pub(crate) stored: Vec<v1::Entry>,
-}
-
 /// The result of one attempt.
 #[derive(Debug)]
 enum Attempt {
-    Appended(Accepted),
+    Appended(Appended),
     Failed(RequestError),
     /// No attempt is appended: the entry at `conflict` matches the condition; 0 if only its `exact` failed.
     ConditionFailed {
@@ -226,7 +218,7 @@ enum Attempt {
 struct Job {
     content: Content,
     deadline: Instant,
-    response: oneshot::Sender<Result<Accepted, AppendError>>,
+    response: oneshot::Sender<Result<Appended, AppendError>>,
     /// Its share of the bytes in flight, once it is sent.
     permit: Option<OwnedSemaphorePermit>,
 }
@@ -307,7 +299,7 @@ impl Appender {
         content: impl Into<Content>,
         options: AppendOptions,
         default_timeout: Duration,
-    ) -> Result<Accepted, AppendError> {
+    ) -> Result<Appended, AppendError> {
         let AppendOptions { fence, lock, timeout, deduplication, condition, conditions, ack, lease, cancel } =
             options;
         let deadline = deadline_after(timeout.unwrap_or(default_timeout));
@@ -342,10 +334,10 @@ impl Appender {
             }
         };
         match outcome {
-            Ok(accepted) => {
-                self.seen.fetch_max(accepted.appended.last_index, Ordering::Relaxed);
+            Ok(appended) => {
+                self.seen.fetch_max(appended.last_index, Ordering::Relaxed);
                 ack.into_iter().for_each(PendingAck::confirm);
-                Ok(accepted)
+                Ok(appended)
             }
             Err(AppendError::ConditionFailed { conflict }) => {
                 // A sequential read that follows must include the conflict, or the retry would fail again.
@@ -359,7 +351,7 @@ impl Appender {
         }
     }
 
-    async fn append_in_session(&self, content: Content, deadline: Instant) -> Result<Accepted, AppendError> {
+    async fn append_in_session(&self, content: Content, deadline: Instant) -> Result<Appended, AppendError> {
         let (response, reply) = oneshot::channel();
         let job = Command::Ordered(Job { content, deadline, response, permit: None });
         if self.commands.send(job).is_err() {
@@ -375,7 +367,7 @@ impl Appender {
         &self,
         content: Content,
         deadline: Instant,
-    ) -> Result<Accepted, AppendError> {
+    ) -> Result<Appended, AppendError> {
         let mut minted_at = self.seen.load(Ordering::Relaxed);
         let mut refreshed = false;
         loop {
@@ -429,7 +421,7 @@ impl Appender {
         identity: Option<Identity>,
         deadline: Instant,
         dedup: Dedup,
-    ) -> Result<Accepted, AppendError> {
+    ) -> Result<Appended, AppendError> {
         let size = u32::try_from(content.bytes()).unwrap_or(u32::MAX).min(SESSIONLESS_BYTES);
         let acquire = self.sessionless_bytes.clone().acquire_many_owned(size);
         let Ok(Ok(_permit)) = tokio::time::timeout_at(deadline, acquire).await else {

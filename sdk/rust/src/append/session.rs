@@ -22,7 +22,7 @@
 //! This module has no I/O and no clock: [`super::stream`] does what it decides.
 
 use super::{
-    Accepted, Attempt, Content, ErrorClass, IN_FLIGHT, IN_FLIGHT_BYTES, Job, Outgoing, RESPONSE_GRACE,
+    Appended, Attempt, Content, ErrorClass, IN_FLIGHT, IN_FLIGHT_BYTES, Job, Outgoing, RESPONSE_GRACE,
     classify, final_error, no_response, too_slow_error, transport_error,
 };
 use crate::error::{AppendError, RequestError};
@@ -68,13 +68,13 @@ struct SessionAppend {
 #[derive(Debug)]
 struct Caller {
     deadline: Instant,
-    response: oneshot::Sender<Result<Accepted, AppendError>>,
+    response: oneshot::Sender<Result<Appended, AppendError>>,
     permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Caller {
     /// Answers the caller, which may have given up and no longer listen.
-    fn respond(self, outcome: Result<Accepted, AppendError>) {
+    fn respond(self, outcome: Result<Appended, AppendError>) {
         drop(self.response.send(outcome));
     }
 }
@@ -86,7 +86,7 @@ impl SessionAppend {
         self.content.conditions = vec![Condition::last_index_is(IMPOSSIBLE_INDEX)];
     }
 
-    fn end(&mut self, outcome: Result<Accepted, AppendError>) {
+    fn end(&mut self, outcome: Result<Appended, AppendError>) {
         if let Some(caller) = self.caller.take() {
             caller.respond(outcome);
         }
@@ -359,7 +359,7 @@ impl Ordered {
 
     /// Records the log's decision about a request. Requests are dropped here, and soon forgotten by the log, once
     /// all earlier ones are decided too.
-    fn record_outcome(&mut self, sequence: u64, outcome: Result<Accepted, AppendError>) -> Next {
+    fn record_outcome(&mut self, sequence: u64, outcome: Result<Appended, AppendError>) -> Next {
         let at = sequence.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
         if let Some(append) = at.and_then(|at| self.appends.get_mut(at)) {
             append.stage = Stage::Settled;

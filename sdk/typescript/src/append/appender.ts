@@ -2,11 +2,11 @@
 import type { Channel } from "../connect.js";
 import type { Context } from "../context.js";
 import type { OwnedEntry } from "../entry.js";
-import { closedError, resourceError, type SynodError } from "../errors.js";
+import { ConditionFailedError, closedError, resourceError, type SynodError } from "../errors.js";
 import { Notifier, now, onAbort, sleep, timer } from "../wait.js";
 import type { AppendRequest } from "../wire/messages.js";
 import {
-  type Accepted,
+  type AppendResult,
   type Attempt,
   type Completion,
   classify,
@@ -43,7 +43,7 @@ export class Appender {
   }
 
   /** Validates the options and queues the append before it returns: that fixes the order. */
-  async append(entries: OwnedEntry[], options: unknown, position?: string): Promise<Accepted> {
+  async append(entries: OwnedEntry[], options: unknown, position?: string): Promise<AppendResult> {
     const checked = validateAppendOptions(options);
     const { timeout = this.#context.timeout, signal, ack = [] } = checked;
     signal?.throwIfAborted();
@@ -58,13 +58,18 @@ export class Appender {
     return await result;
   }
 
-  async #send(operation: Operation): Promise<Accepted> {
+  async #send(operation: Operation): Promise<AppendResult> {
     this.#pending += 1;
     try {
       const completion = await (operation.request.key ? this.#appendWithKey(operation) : this.#appendInSession(operation));
-      if (!("appended" in completion)) throw toAppendError(completion);
+      if (!("appended" in completion)) {
+        const error = toAppendError(completion);
+        // A sequential read that follows must include the conflict, or the retry would fail again.
+        if (error instanceof ConditionFailedError) this.#context.observeIndex(error.conflict);
+        throw error;
+      }
       this.#context.observeIndex(completion.appended.lastIndex);
-      return completion;
+      return completion.appended;
     } finally {
       this.#pending -= 1;
       if (this.#pending === 0) this.#idle.notify();

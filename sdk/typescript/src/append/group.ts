@@ -65,7 +65,7 @@ export function attemptAt(response: AppendStreamResponse, position: number, coun
   return decodeOutcome({ failure });
 }
 
-function decodeOutcome({ appended: wire, failure, stored }: AppendOutcome): Attempt {
+function decodeOutcome({ appended: wire, failure }: AppendOutcome): Attempt {
   if (failure) return { failed: fromFailure(failure) };
   if (!wire) return { lost: transportError("the member sent an unknown kind of response") };
   const appended = {
@@ -73,5 +73,5 @@ function decodeOutcome({ appended: wire, failure, stored }: AppendOutcome): Atte
     lastIndex: toNumber(wire.lastIndex),
     duplicate: wire.duplicate ?? false,
   };
-  return { appended, stored: stored ?? [] };
+  return { appended };
 }

@@ -10,7 +10,7 @@ import {
   OutcomeUnknownError,
   type SynodError,
 } from "../errors.js";
-import type { AppendRequest, Entry } from "../wire/messages.js";
+import type { AppendRequest } from "../wire/messages.js";
 
 /** Milliseconds after the deadline for the member's own response to it, which often says that nothing was appended. */
 export const GRACE = 1_000;
@@ -26,8 +26,6 @@ export interface AppendResult {
 /** A successful append. */
 export interface Accepted {
   appended: AppendResult;
-  /** For an append with a state token, its entries as a read returns them. */
-  stored?: readonly Entry[];
 }
 
 /** The final outcome of an append. */

@@ -2,7 +2,6 @@
 //! correct responses.
 
 use super::*;
-use crate::Appended;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use synod_proto::v1::AppendRequest;
@@ -87,7 +86,7 @@ struct InTransit {
 struct TestCaller {
     payload: Bytes,
     /// `None` after the caller has gone.
-    response: Option<oneshot::Receiver<Result<Accepted, AppendError>>>,
+    response: Option<oneshot::Receiver<Result<Appended, AppendError>>>,
 }
 
 struct World {
@@ -162,12 +161,7 @@ impl World {
                     (Reason::SequenceGap, Some(due)) => Attempt::OutOfSequence { due, error },
                     _ => Attempt::Failed(error),
                 };
-                self.respond(
-                    &one,
-                    outcome.map_or_else(failed, |appended| {
-                        Attempt::Appended(Accepted { appended, stored: Vec::new() })
-                    }),
-                );
+                self.respond(&one, outcome.map_or_else(failed, Attempt::Appended));
             }
             Action::Reject(at) => {
                 if let Some(one) = self.pick(*at) {
@@ -245,7 +239,7 @@ impl World {
                 .collect();
             assert!(indexes.len() <= 1, "{:?} stands at {indexes:?}", reported.payload);
             let Some(response) = &mut reported.response else { continue };
-            match response.try_recv().unwrap().map(|accepted| accepted.appended) {
+            match response.try_recv().unwrap() {
                 Ok(appended) => {
                     assert_eq!(indexes, [appended.first_index], "{:?}", reported.payload);
                     assert!(appended.first_index > last, "{:?} overtook an earlier call", reported.payload);
@@ -348,8 +342,7 @@ fn a_log_that_lost_its_last_entries_gets_a_new_session() {
     session.rows.retain(|sequence, _| *sequence <= 1);
     job(&mut world, 1_000);
     world.heal();
-    let last =
-        world.reported[3].response.as_mut().unwrap().try_recv().unwrap().map(|accepted| accepted.appended);
+    let last = world.reported[3].response.as_mut().unwrap().try_recv().unwrap();
     assert_eq!(last.unwrap().first_index, 2);
 }
 
