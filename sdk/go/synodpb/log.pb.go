@@ -1680,8 +1680,7 @@ type AppendOutcome struct {
 	Appended *AppendResponse `protobuf:"bytes,1,opt,name=appended,proto3" json:"appended,omitempty"`
 	// Set if it failed. `outcome` says whether the entries may be in the log.
 	Failure *Failure `protobuf:"bytes,2,opt,name=failure,proto3" json:"failure,omitempty"`
-	// If the condition had a version and a `position`: all appended entries as a read returns them. The caller adds them to its
-	// cached state, for which the position stays valid. If this is empty, the caller must read the stream again.
+	// Always empty. To continue a cached state, read the stream from its `position`.
 	Stored        []*Entry `protobuf:"bytes,3,rep,name=stored,proto3" json:"stored,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -3,7 +3,6 @@
 use super::{Adapter, middleware};
 use crate::service::RequestContext;
 use crate::service::appends::group::AdmittedGroup;
-use crate::service::read::pages::memory_size;
 use crate::service::scope::Remote;
 use futures::future::OptionFuture;
 use futures::{Stream, StreamExt};
@@ -11,7 +10,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
-use synod_log::{Index, Reply, RequestId};
+use synod_log::RequestId;
 use synod_member::failure;
 use synod_member::replica::driver::{CommandOutcome, GroupOutcome, Handle};
 use synod_net::connections::REASON_OK;
@@ -30,10 +29,6 @@ pub(crate) const STREAMED_APPEND: &str = "Log.AppendStream (one append)";
 const MAX_PENDING: usize = 8_192;
 /// Largest number of outcomes that wait for a slow client.
 const MAX_QUEUED_OUTCOMES: u32 = 1_024;
-/// This many bytes of returned entries count as one outcome.
-const OUTCOME_BYTES: usize = 512;
-/// How long a response waits for this member to apply the entries that it returns.
-const APPLY_TIMEOUT: Duration = Duration::from_millis(10);
 
 /// A response, and its share of [`MAX_QUEUED_OUTCOMES`].
 type QueuedResponse = (Result<AppendStreamResponse, Status>, Option<OwnedSemaphorePermit>);
@@ -57,7 +52,6 @@ pub(super) fn serve(
         queue_permits: Arc::new(Semaphore::new(MAX_QUEUED_OUTCOMES as usize)),
         pending: HashMap::new(),
         pending_appends: 0,
-        last_awaited: Index(0),
         deadlines: BTreeSet::new(),
         final_status: None,
     };
@@ -76,8 +70,6 @@ struct StreamWorker {
     pending: HashMap<u64, PendingRequest>,
     /// The number of appends in `pending`.
     pending_appends: usize,
-    /// See [`StreamWorker::wait_until_applied`].
-    last_awaited: Index,
     deadlines: BTreeSet<(Instant, u64)>,
     /// The status that ends the stream once every request that was read has its response.
     final_status: Option<Status>,
@@ -183,14 +175,13 @@ impl StreamWorker {
 
     /// Responds to a request, given the outcomes of its proposed appends.
     async fn finish(&self, id: u64, appends: AdmittedGroup, proposed: Vec<CommandOutcome>) -> bool {
-        let outcomes = appends.finish(&self.context, &self.handle, proposed);
+        let outcomes = appends.finish(&self.handle, proposed);
         let reason = |outcome: &AppendOutcome| outcome.failure.as_ref().map(Failure::kind);
         for alike in outcomes.chunk_by(|one, next| reason(one) == reason(next)) {
             let word = reason(&alike[0]).map_or(REASON_OK, |reason| reason.word());
             self.adapter.metrics.count(STREAMED_APPEND, word, alike.len() as u64);
         }
-        let stored_bytes: usize = outcomes.iter().flat_map(|outcome| &outcome.stored).map(memory_size).sum();
-        let weight = outcomes.len() + stored_bytes / OUTCOME_BYTES;
+        let weight = outcomes.len();
         self.respond(AppendStreamResponse { request_id: id, failure: None, outcomes }, weight).await
     }
 
@@ -258,28 +249,7 @@ impl StreamWorker {
             self.deadlines.remove(&(at, id));
         }
         self.pending_appends -= appends.count();
-        if appends.returns_entries() {
-            self.wait_until_applied(&outcomes).await;
-        }
         self.finish(id, appends, outcomes).await
-    }
-
-    /// A follower learns the outcomes just before it applies their entries. The wait saves the client a load, but it stops the whole
-    /// stream, so it is short, and not repeated while this member lags.
-    async fn wait_until_applied(&mut self, outcomes: &[CommandOutcome]) {
-        let indexes = outcomes.iter().filter_map(|outcome| match outcome {
-            Ok(Reply::Appended { last, .. }) => Some(*last),
-            _ => None,
-        });
-        let (last, applied) = (indexes.max().unwrap_or_default(), self.handle.position().index);
-        if last <= applied {
-            return;
-        }
-        let is_lagging = applied < std::mem::replace(&mut self.last_awaited, last);
-        if !is_lagging {
-            // After a timeout, the response has no entries.
-            drop(self.handle.applied(last, Instant::now() + APPLY_TIMEOUT).await);
-        }
     }
 
     /// Cancels requests that have passed their deadline; the core's response to the cancellation is their outcome.

@@ -2,17 +2,16 @@
 
 use super::PreparedAppend;
 use crate::convert;
-use crate::service::read::pages::memory_size;
 use crate::service::{RequestContext, Service};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_log::value::{Append, Operation};
-use synod_log::{Index, limits};
+use synod_log::limits;
+use synod_log::value::Operation;
 use synod_member::failure;
 use synod_member::failure::Result;
 use synod_member::replica::driver::{CommandOutcome, Handle};
 use synod_proto::AppendView;
-use synod_proto::v1::{AppendOutcome, AppendResponse, Entry, Failure, Reason, Resource};
+use synod_proto::v1::{AppendOutcome, AppendResponse, Failure, Reason, Resource};
 use tokio::time::Instant;
 
 /// The most appends in a group.
@@ -20,24 +19,9 @@ const MAX_APPENDS: usize = 256;
 /// A quota or a nearly full disk delays each append, and with it those that were admitted before. After this time the rest of
 /// the group is rejected, so that those get their response.
 const ADMISSION_TIMEOUT: Duration = Duration::from_millis(250);
-/// The most memory of the entries that one response returns, in bytes.
-const MAX_STORED_BYTES: usize = 256 << 10;
-
-/// The state on which a client has decided an append.
-struct RememberedState {
-    stream: String,
-    token: u64,
-}
-
-impl RememberedState {
-    fn of(append: &Append) -> Option<RememberedState> {
-        let token = append.condition().map(|condition| condition.state_token).filter(|token| *token != 0)?;
-        Some(RememberedState { stream: append.expected_version()?.0.to_owned(), token })
-    }
-}
 
 enum Admission {
-    Proposed(Option<RememberedState>),
+    Proposed,
     Duplicate(AppendResponse),
     Rejected(Box<Failure>),
 }
@@ -99,9 +83,8 @@ impl Service {
             };
             group.appends.push(match prepared {
                 Ok(PreparedAppend::New(operation)) => {
-                    let state = operation.as_append().and_then(RememberedState::of);
                     operations.push(operation);
-                    Admission::Proposed(state)
+                    Admission::Proposed
                 }
                 Ok(PreparedAppend::Duplicate(response)) => Admission::Duplicate(response),
                 Err(failure) => Admission::Rejected(failure),
@@ -116,69 +99,23 @@ impl AdmittedGroup {
         self.appends.len()
     }
 
-    /// Whether the response returns entries, which this member must apply first.
-    pub(crate) fn returns_entries(&self) -> bool {
-        self.appends.iter().any(|admission| matches!(admission, Admission::Proposed(Some(_))))
-    }
-
     /// The outcomes of all appends, given those of the proposed ones. An outcome is unknown if the core has ended without it.
-    pub(crate) fn finish(
-        self,
-        context: &RequestContext,
-        handle: &Handle,
-        proposed: Vec<CommandOutcome>,
-    ) -> Vec<AppendOutcome> {
-        let succeeded = |response, stored| AppendOutcome { appended: Some(response), failure: None, stored };
+    pub(crate) fn finish(self, handle: &Handle, proposed: Vec<CommandOutcome>) -> Vec<AppendOutcome> {
+        let succeeded = |response| AppendOutcome { appended: Some(response), ..AppendOutcome::default() };
         let failed = |failure: Failure| AppendOutcome {
             failure: Some(failure.of_append()),
             ..AppendOutcome::default()
         };
-        let (mut proposed, mut bytes_left) = (proposed.into_iter(), MAX_STORED_BYTES);
+        let mut proposed = proposed.into_iter();
         let outcome = |admission| match admission {
-            Admission::Duplicate(response) => succeeded(response, Vec::new()),
+            Admission::Duplicate(response) => succeeded(response),
             Admission::Rejected(failure) => failed(*failure),
-            Admission::Proposed(state) => match proposed.next() {
-                Some(Ok(reply)) => {
-                    let response = convert::append_response(reply);
-                    let stored = state
-                        .and_then(|state| stored_entries(context, handle, &state, response, &mut bytes_left));
-                    succeeded(response, stored.unwrap_or_default())
-                }
+            Admission::Proposed => match proposed.next() {
+                Some(Ok(reply)) => succeeded(convert::append_response(reply)),
                 Some(Err(rejection)) => failed(failure::append_error(&handle.explain(rejection))),
                 None => failed(failure::stopping()),
             },
         };
         self.appends.into_iter().map(outcome).collect()
     }
-}
-
-/// The appended entries as a load returns them; `None` if the client must load the stream instead.
-fn stored_entries(
-    context: &RequestContext,
-    handle: &Handle,
-    state: &RememberedState,
-    appended: AppendResponse,
-    bytes_left: &mut usize,
-) -> Option<Vec<Entry>> {
-    // The first attempt may have been decided on another state, and its entries may have been deleted since.
-    if appended.duplicate {
-        return None;
-    }
-    let entries =
-        handle.cached_entries(Index(appended.first_index), Index(appended.last_index), *bytes_left)?;
-    let history = handle.applied_history().read().history.clone();
-    let readable = context.remote.as_ref().and_then(|remote| remote.readable());
-    let mut stored = Vec::with_capacity(entries.len());
-    for (index, logged) in (appended.first_index..).zip(entries) {
-        if !history.keeps_token(state.token, &state.stream, Index(index), &logged.entry) {
-            return None;
-        }
-        let mut entry = convert::entry(index, logged);
-        entry.tags.retain(|tag| readable.is_none_or(|categories| categories.contain(tag)));
-        *bytes_left = bytes_left.checked_sub(memory_size(&entry))?;
-        // A response that waits for a slow client must not keep the entry's whole slot in memory.
-        entry.payload = entry.payload.to_vec().into();
-        stored.push(entry);
-    }
-    Some(stored)
 }

@@ -27,7 +27,7 @@ use synod_log::machines::Machines;
 use synod_log::query::TermHasher;
 use synod_log::reads::stream_cache::StreamCache;
 use synod_log::state_machine::{ApplyError, Reply, SystemState};
-use synod_log::value::{Append, LogEntry, Operation};
+use synod_log::value::{Append, Operation};
 use synod_paxos::space::Volume;
 use synod_paxos::{
     AdminCommand, AdminOutcome, Consistency, Incarnation, Incoming, Index, MemberId, Rejection, RequestId,
@@ -516,12 +516,6 @@ impl Handle {
     /// while it is held.
     pub fn stream_cache(&self) -> parking_lot::MutexGuard<'_, StreamCache> {
         self.0.cache.streams.lock()
-    }
-
-    /// These entries, if all are applied and in memory, and have about `bytes` at most.
-    pub fn cached_entries(&self, first: Index, last: Index, bytes: usize) -> Option<Vec<LogEntry>> {
-        let entries = self.0.cache.entries(first..=last, usize::MAX, bytes).ok()?;
-        (first.plus(entries.len() as u64) == last.next()).then_some(entries)
     }
 
     /// The pages of this log that were encoded for subscribers.
