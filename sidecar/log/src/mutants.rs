@@ -342,6 +342,8 @@ bugs! {
     CacheIgnoresKeepLast = "cache-ignores-keep-last",
     CacheSurvivesSnapshot = "cache-survives-snapshot",
     FillRacesWithApply = "fill-races-with-apply",
+    FillSkipsPage = "fill-skips-page",
+    CacheContinuesOlderCopy = "cache-continues-older-copy",
     CacheMissesTruncation = "cache-misses-truncation",
     OldLockTokenPasses = "old-lock-token-passes",
     LockTokenInherited = "lock-token-inherited",

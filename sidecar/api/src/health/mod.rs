@@ -285,7 +285,7 @@ fn live_metrics(metrics: &Metrics) -> Registry {
     );
     let help = "Times that a waiting claim has looked at its queue again";
     registry.register("claim_wakeups", help, metrics.claim_wakeups.clone());
-    let help = "Loads of streams and gets of rows that the stream cache has served";
+    let help = "Pages of loads and gets of rows that the stream cache has served";
     registry.register("stream_cache_hits", help, metrics.stream_cache_hits.clone());
     let help = "Loads of streams and gets of rows that had to read the log";
     registry.register("stream_cache_misses", help, metrics.stream_cache_misses.clone());

@@ -14,6 +14,7 @@ use crate::types::Index;
 use crate::types::retention::Lifetime;
 use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The moment of a read's first page.
@@ -63,6 +64,21 @@ impl Moment {
                 moment.rules =
                     xxh3_64_with_seed(&encoding::encode(&(floor.keep_last(), frozen)), moment.rules ^ name.0);
             }
+        }
+        moment
+    }
+
+    /// The moment of a load of a stream that has a state token. None of its entries can expire, so [`Moment::narrow`] would
+    /// raise each floor to the end of the log.
+    pub fn of_lasting_stream(history: &History, tag: &str, index: Index, hasher: TermHasher) -> Moment {
+        let query =
+            Query { items: Vec::from([QueryItem { tags: Vec::from([tag.into()]), types: Vec::new() }]) };
+        let mut moment = Moment::new(history, &query, index, hasher);
+        for (name, floor) in
+            floors_of(&history.removals.floors, &query, hasher).filter(|(_, floor)| can_rise(floor))
+        {
+            moment.floors.insert(name, index.max(floor.index));
+            moment.has_live_heads = true;
         }
         moment
     }

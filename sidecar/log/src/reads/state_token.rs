@@ -69,6 +69,11 @@ impl History {
         token == self.current_token(token & SHARED != 0)
     }
 
+    /// The token for a reader that has got `earlier` with some entries of a stream, and would get `later` with the rest.
+    pub fn continued_token(&self, earlier: u64, later: u64) -> Option<u64> {
+        (self.is_token_current(earlier) && self.is_token_current(later)).then_some(earlier | later)
+    }
+
     /// Whether the deletion of another stream may have changed the state with this token, which was read at `index`.
     pub fn may_have_changed(&self, token: u64, index: Index) -> bool {
         token & SHARED != 0 && self.deletions.last > index
@@ -107,14 +112,5 @@ impl History {
             !floors.types.is_empty() && types.any(|(name, index)| self.can_expire(name, index));
         (!is_shortened && !has_expiring_type && !floors.is_truncated(tag))
             .then(|| self.current_token(is_shared))
-    }
-
-    /// Whether a client that has appended this entry to a stream, with this token, may add it to its state and keep the token.
-    pub fn keeps_token(&self, token: u64, tag: &str, index: Index, entry: &Entry) -> bool {
-        self.is_token_current(token)
-            && entry.has_tag(tag)
-            && entry.system_kind().is_none()
-            && (token & SHARED != 0 || !entry.is_shared())
-            && !entry.event_type().is_some_and(|name| self.can_expire(name, index))
     }
 }

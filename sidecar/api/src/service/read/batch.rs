@@ -148,7 +148,7 @@ impl Batch {
             if let Some(ReadRange { stream: Some(stream), is_state: true, limit, .. }) = range
                 && hit_bytes < MAX_PAGE.bytes
             {
-                match cache.load(remote, stream, page_size(*limit)) {
+                match cache.first_page(remote, stream, page_size(*limit)) {
                     Lookup::Hit(page) => {
                         hit_bytes += page.memory_size();
                         pages[number] = page.into_response(log, handle, stream);
@@ -269,13 +269,20 @@ impl Batch {
         let Ok(selected) = selection.select(&self.view, page.entries, state) else { return };
         let first = selection.first_in(&self.view);
         let stream = selection.whole_stream().filter(|_| state.is_some() && first == Index(1));
-        if let Some(tag) = stream.filter(|_| *fills_cache && page.through >= self.last) {
-            loads::fill(&self.view, tag, &selected, self.last);
-        }
         let state_token = stream.map_or(0, |tag| loads::state_token(&self.view, tag, &selected));
+        let more = page.through < self.last;
+        // The cache serves several pages only of a stream that has a token.
+        if let Some(tag) = stream.filter(|_| *fills_cache && (!more || state_token != 0)) {
+            loads::fill(
+                &self.view,
+                tag,
+                &selected,
+                Range { after: Index(0), through: page.through },
+                self.last,
+            );
+        }
         let entries = selection.encoded(selected);
         self.bytes += entries.iter().map(memory_size).sum::<usize>();
-        let more = page.through < self.last;
         let end = match state {
             Some(_) => selection.state_position(&self.view, page.through, more, moment, self.last),
             None => selection.feed_position(&self.view, page.through, self.last),

@@ -5,7 +5,9 @@ use crate::position::{Position, QueryHash};
 use crate::service::scope::Remote;
 use bytes::Bytes;
 use parking_lot::MutexGuard;
-use synod_log::reads::stream_cache::{CachedStream, StreamCache};
+use synod_log::history::Range;
+use synod_log::reads::Moment;
+use synod_log::reads::stream_cache::{CachedStream, EncodedPage, LoadedPage, StreamCache};
 use synod_log::value::LogEntry;
 use synod_log::{ClusterId, Index, limits};
 use synod_member::replica::driver::{Handle, PageSize};
@@ -14,9 +16,9 @@ use synod_member::replica::log_view::ReadView;
 use synod_proto::codec;
 use synod_proto::v1::ReadResponse;
 
-/// The result of [`CacheReader::load`].
+/// The result of a look into the cache.
 pub(crate) enum Lookup {
-    /// The cache has the whole stream.
+    /// The cache has the stream.
     Hit(CachedPage),
     /// The log must be read, and the cache wants the result: see [`fill`].
     Reserved,
@@ -24,12 +26,22 @@ pub(crate) enum Lookup {
     Miss,
 }
 
-/// The only page of a load.
+/// A page of a load.
 pub(crate) struct CachedPage {
     /// The encoding of a [`ReadResponse`] that has only the entries.
     pub(crate) encoded: Bytes,
+    /// The index at which the load shows the stream.
     last: Index,
+    /// Where the page ends, and the next one continues, unless it is the last.
+    next: Option<Box<Position>>,
     state_token: u64,
+}
+
+/// What a reader has of a stream, from a load that has given it a state token.
+pub(super) struct Earlier<'a> {
+    pub(super) position: &'a Position,
+    /// Set if that load has more pages.
+    pub(super) moment: Option<&'a Moment>,
 }
 
 impl CachedPage {
@@ -40,19 +52,22 @@ impl CachedPage {
 
     /// The response, with a [placeholder](codec::encoded_page) for its entries.
     pub(super) fn into_response(self, log: ClusterId, handle: &Handle, stream: &str) -> ReadResponse {
-        let CachedPage { encoded, last, state_token } = self;
+        let CachedPage { encoded, last, next, state_token } = self;
+        let more = next.is_some();
+        let position = next.map_or_else(|| Position::new(last, last), |next| *next);
+        let through = position.through();
         ReadResponse {
             entries: vec![codec::encoded_page(encoded)],
-            more: false,
-            position: Position::new(last, last)
+            more,
+            position: position
                 .with_query(QueryHash::of_stream(stream))
                 .with_state_token(state_token)
                 .into_text(log, handle),
             cacheable: state_token != 0,
-            next: last.next().0,
+            next: through.next().0,
             first_index: 1,
             last_index: last.0,
-            through: last.0,
+            through: through.0,
         }
     }
 }
@@ -69,30 +84,97 @@ impl CacheReader<'_> {
         CacheReader { cache, view: ReadView::new(handle) }
     }
 
-    /// Looks for the state of a stream. Whatever would be an error, or more than one page, is no hit.
-    pub(crate) fn load(&mut self, remote: Option<&Remote>, tag: &str, bounds: PageSize) -> Lookup {
+    /// Looks for the first page of a stream's state. Whatever would be an error is no hit.
+    pub(crate) fn first_page(&mut self, remote: Option<&Remote>, tag: &str, bounds: PageSize) -> Lookup {
+        self.load(remote, tag, |stream, view, last| {
+            let page = stream.page(Range { after: Index(0), through: last }, bounds.entries, bounds.bytes);
+            let state_token = stream.state_token(tag, &view.history);
+            let Some(cut) = page.cut_at else {
+                return Some(last_page(&page, last, state_token.unwrap_or(0)));
+            };
+            // If entries can expire, later pages may need some that the cache has dropped.
+            let state_token = state_token?;
+            let moment = Moment::of_lasting_stream(&view.history, tag, last, view.handle.hasher());
+            let next = Position::of_page(cut, &moment, last, view.handle.hasher());
+            Some(CachedPage { next: Some(next.into()), ..last_page(&page, last, state_token) })
+        })
+    }
+
+    /// Looks for the whole state of a stream, which must be within the bounds.
+    pub(crate) fn whole_stream(&mut self, tag: &str, bounds: PageSize) -> Lookup {
+        self.load(None, tag, |stream, view, last| {
+            let (count, encoded) = stream.entries();
+            let state_token = stream.state_token(tag, &view.history).unwrap_or(0);
+            let fits = count <= bounds.entries && encoded.len() <= bounds.bytes;
+            fits.then(|| last_page(&EncodedPage { encoded, cut_at: None }, last, state_token))
+        })
+    }
+
+    /// Looks for the entries after those that a reader has: the next page of its load, or what was appended since that ended.
+    pub(super) fn next_page(
+        &mut self,
+        remote: Option<&Remote>,
+        tag: &str,
+        Earlier { position, moment }: &Earlier<'_>,
+        bounds: PageSize,
+    ) -> Lookup {
+        if moment.is_some() && self.cache.is_reserved(tag) {
+            return Lookup::Reserved;
+        }
+        let (view, tail) = (&self.view, self.cache.through());
+        let Some(stream) = self.cache.get(tag, &view.history).filter(|stream| is_readable(remote, stream))
+        else {
+            return Lookup::Miss;
+        };
+        let Some(state_token) =
+            stream.continued_token(tag, &view.history, position.state_token, position.seen())
+        else {
+            return Lookup::Miss;
+        };
+        let last = moment.map_or(tail, |moment| moment.index);
+        let page =
+            stream.page(Range { after: position.through(), through: last }, bounds.entries, bounds.bytes);
+        let hasher = view.handle.hasher();
+        let next = page.cut_at.map(|cut| match moment {
+            Some(moment) => Position::of_page(cut, moment, tail, hasher),
+            None => Position::of_page(
+                cut,
+                &Moment::of_lasting_stream(&view.history, tag, last, hasher),
+                tail,
+                hasher,
+            ),
+        });
+        view.handle.history_store().metrics().stream_cache_hits.inc();
+        Lookup::Hit(CachedPage { next: next.map(Box::new), ..last_page(&page, last, state_token) })
+    }
+
+    /// Begins a load. `page_of` gets the cached stream, a view and their index, and returns `None` if the log must be read.
+    fn load(
+        &mut self,
+        remote: Option<&Remote>,
+        tag: &str,
+        page_of: impl FnOnce(&CachedStream, &ReadView, Index) -> Option<CachedPage>,
+    ) -> Lookup {
         let readable = remote.and_then(Remote::readable);
         if !(1..=limits::TAG_BYTES).contains(&tag.len())
             || readable.is_some_and(|allowed| !allowed.contain(tag))
         {
             return Lookup::Miss;
         }
-        let (history, last) = (&self.view.history, self.cache.through());
-        let metrics = self.view.handle.history_store().metrics();
-        let Some(stream) = self.cache.get(tag, history) else {
+        let (view, last) = (&self.view, self.cache.through());
+        let metrics = view.handle.history_store().metrics();
+        let Some(stream) = self.cache.get(tag, &view.history) else {
             metrics.stream_cache_misses.inc();
             return if self.cache.reserve(tag) { Lookup::Reserved } else { Lookup::Miss };
         };
-        let (count, encoded) = stream.entries();
-        let may_have_hidden_tags = readable.is_some() && stream.is_shared();
-        if may_have_hidden_tags || last == Index(0) || count > bounds.entries || encoded.len() > bounds.bytes
-        {
+        let page =
+            if is_readable(remote, stream) && last > Index(0) { page_of(stream, view, last) } else { None };
+        let Some(page) = page else {
             metrics.stream_cache_misses.inc();
             return Lookup::Miss;
-        }
+        };
         metrics.stream_cache_hits.inc();
-        let state_token = stream.state_token(tag, history).unwrap_or_default();
-        Lookup::Hit(CachedPage { encoded: Bytes::copy_from_slice(encoded), last, state_token })
+        Lookup::Hit(page)
     }
 
     /// Releases the cache. Returns the view and the index at which the misses must be read, to agree with the hits.
@@ -101,10 +183,19 @@ impl CacheReader<'_> {
     }
 }
 
-/// Gives the cache the whole state of a reserved stream, as a load from index 1 has read it at `last`.
-pub(crate) fn fill(view: &ReadView, tag: &str, entries: &[(Index, LogEntry)], last: Index) {
-    let stream = CachedStream::new(tag, entries, &view.history, view.handle.hasher(), encode_entry);
-    view.handle.stream_cache().fill(tag, stream, last);
+fn last_page(page: &EncodedPage<'_>, last: Index, state_token: u64) -> CachedPage {
+    CachedPage { encoded: Bytes::copy_from_slice(page.encoded), last, next: None, state_token }
+}
+
+/// Whether the client may see all tags of the stream's entries, given that it may read the stream.
+fn is_readable(remote: Option<&Remote>, stream: &CachedStream) -> bool {
+    remote.and_then(Remote::readable).is_none() || !stream.is_shared()
+}
+
+/// Gives the cache the entries of a reserved stream in `range`, as a load from index 1 has read them at `last`.
+pub(crate) fn fill(view: &ReadView, tag: &str, entries: &[(Index, LogEntry)], range: Range, last: Index) {
+    let entries = CachedStream::new(tag, entries, &view.history, view.handle.hasher(), encode_entry);
+    view.handle.stream_cache().fill(tag, LoadedPage { entries, range, read_at: last });
 }
 
 /// The state token of a page of a stream's state.

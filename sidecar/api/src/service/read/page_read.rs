@@ -1,7 +1,7 @@
 //! One page of `Read`: of a feed, or of the state of streams.
 
 use super::consistency::catch_up;
-use super::loads::{self, CacheReader, Lookup};
+use super::loads::{self, CacheReader, Earlier, Lookup};
 use super::pages::{MAX_PAGE, PAGE, PagePermit, acquire_permit, clamp};
 use super::selection::{Mode, Selection, new_feed, parse_mode};
 use super::truncation::{self, Purpose};
@@ -127,16 +127,6 @@ impl PageRead {
         handle: &Handle,
         mut read_point: Index,
     ) -> Result<Response> {
-        if let Some(tag) = self.loaded_stream().filter(|_| self.position.is_none()) {
-            let permit = acquire_permit().await;
-            let mut cache = CacheReader::new(handle);
-            match cache.load(remote, tag, self.bounds) {
-                Lookup::Hit(page) => return Ok((page.into_response(self.log, handle, tag), permit)),
-                Lookup::Reserved => self.fills_cache = true,
-                Lookup::Miss => {}
-            }
-            read_point = read_point.max(cache.finish().1);
-        }
         if let Some(position) = &self.position {
             // The earlier pages may be from a member that is ahead of this one.
             read_point = read_point.max(Box::pin(catch_up(handle, position, self.deadline)).await?);
@@ -145,7 +135,19 @@ impl PageRead {
             } else {
                 self.selection.set_feed(position.feed(&handle.applied_history().read().history), false);
             }
-        } else if self.is_state
+        }
+        if let Some(tag) = self.loaded_stream() {
+            let permit = acquire_permit().await;
+            let mut cache = CacheReader::new(handle);
+            match self.look_up(&mut cache, remote, tag) {
+                Lookup::Hit(page) => return Ok((page.into_response(self.log, handle, tag), permit)),
+                Lookup::Reserved => self.fills_cache = true,
+                Lookup::Miss => {}
+            }
+            read_point = read_point.max(cache.finish().1);
+        }
+        if self.position.is_none()
+            && self.is_state
             && self.selection.mode == Mode::Default
             && self.direction == Direction::Forward
         {
@@ -169,6 +171,15 @@ impl PageRead {
                 result => return result?.map_err(out_of_date),
             }
         }
+    }
+
+    fn look_up(&self, cache: &mut CacheReader<'_>, remote: Option<&Remote>, tag: &str) -> Lookup {
+        let Some(position) = &self.position else { return cache.first_page(remote, tag, self.bounds) };
+        let skips_entries = self.from != position.through().next() || position.through() > position.seen();
+        if position.state_token == 0 || skips_entries {
+            return Lookup::Miss;
+        }
+        cache.next_page(remote, tag, &Earlier { position, moment: self.moment.as_ref() }, self.bounds)
     }
 
     async fn attempt(&self, view: ReadView, read_point: Index) -> Result<Result<Response, Reset>, ReadError> {
@@ -234,12 +245,14 @@ impl PageRead {
         self.page(&view.without_deletions_after(moment.index), Some(&filter), last).await.map(Ok)
     }
 
-    /// A token speaks for the whole stream. A snapshot may have tags that deletions have taken since, so it gets none then.
-    fn continues_token(&self, view: &ReadView, state_token: u64) -> bool {
-        self.position.as_ref().is_some_and(|earlier| {
-            earlier.state_token == state_token
-                && (self.moment.is_some() || !view.history.may_have_changed(state_token, earlier.seen()))
-        })
+    /// The token for all that the reader has, given that of this page's entries; 0 if there is none.
+    fn state_token(&self, view: &ReadView, of_page: u64) -> u64 {
+        let Some(earlier) = self.position.as_ref().filter(|_| self.from > Index(1)) else { return of_page };
+        // A snapshot may have tags that deletions have taken since.
+        if self.moment.is_none() && view.history.may_have_changed(earlier.state_token, earlier.seen()) {
+            return 0;
+        }
+        view.history.continued_token(earlier.state_token, of_page).unwrap_or(0)
     }
 
     async fn page(
@@ -291,12 +304,19 @@ impl PageRead {
             position = position.with_backward_next(next);
         }
         let stream = self.loaded_stream().filter(|_| first == Index(1));
-        if let Some(tag) = stream.filter(|_| self.fills_cache && !has_more) {
-            loads::fill(view, tag, &page.entries, last);
-        }
-        let state_token = stream.map_or(0, |tag| loads::state_token(view, tag, &page.entries));
-        if *from == Index(1) || self.continues_token(view, state_token) {
-            position = position.with_state_token(state_token);
+        let of_page = stream.map_or(0, |tag| loads::state_token(view, tag, &page.entries));
+        let position = position.with_state_token(self.state_token(view, of_page));
+        // The cache serves several pages only of a stream that has a token.
+        let is_only_page = range.after == Index(0) && !has_more;
+        if let Some(tag) = stream.filter(|_| self.fills_cache && (is_only_page || position.state_token != 0))
+        {
+            loads::fill(
+                view,
+                tag,
+                &page.entries,
+                Range { through: if has_more { through } else { last }, ..range },
+                last,
+            );
         }
         let response = ReadResponse {
             entries: selection.encoded(page.entries),

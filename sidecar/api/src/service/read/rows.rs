@@ -86,7 +86,7 @@ impl RowReader<'_> {
             let mut cache = CacheReader::new(self.handle);
             let bounds = PageSize { entries: 1, bytes: PAGE_BYTES / tags.len().max(1) };
             for tag in tags {
-                if let Lookup::Hit(page) = cache.load(None, tag, bounds) {
+                if let Lookup::Hit(page) = cache.whole_stream(tag, bounds) {
                     pages.push(page);
                 }
             }
@@ -158,7 +158,13 @@ impl RowReader<'_> {
             }
             if fills_cache && is_head_the_state(&view, tag) {
                 let head = found.filter(|(_, logged)| !logged.entry.is_tombstone());
-                loads::fill(&view, tag, head.map_or(&[], std::slice::from_ref), through);
+                loads::fill(
+                    &view,
+                    tag,
+                    head.map_or(&[], std::slice::from_ref),
+                    Range { after: Index(0), through },
+                    through,
+                );
             }
             Some(row(tag, found))
         }));

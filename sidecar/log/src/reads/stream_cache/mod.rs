@@ -10,9 +10,11 @@
 //! [`History`], with which each hit is compared. So no rule or floor has to visit the cached streams. A deletion removes only
 //! the streams that share an entry with its own.
 
+mod reservation;
 mod stream;
 
-pub use stream::{CachedStream, Encoder};
+pub use reservation::LoadedPage;
+pub use stream::{CachedStream, EncodedPage, Encoder};
 
 use crate::appends::StateCheck;
 use crate::entry::{Entry, LogEntry, SystemEntryKind};
@@ -27,10 +29,11 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use reservation::Reservation;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The most memory of one stream, in bytes. A longer one needs several pages anyway.
-const MAX_STREAM_BYTES: usize = 320 << 10;
+/// The cache counts as full when it has less free memory than this, which is room for about two pages.
+const MIN_FREE_BYTES: usize = 640 << 10;
 /// The most bytes that apply copies for one entry, into all its streams together.
 const MAX_COPY_BYTES: usize = 64 << 10;
 /// An entry with more tags takes its streams out of the cache. Each copy encodes all tags, so their cost grows with the square.
@@ -47,8 +50,8 @@ const MAX_LISTED_TOMBSTONES: usize = 32;
 
 #[derive(Debug)]
 enum Content {
-    /// A load is reading the stream, which has no entry after this index.
-    Reserved(Index),
+    /// A load is reading the stream.
+    Reserved(Reservation),
     Filled(CachedStream),
 }
 
@@ -63,8 +66,14 @@ struct Record {
 
 impl Record {
     fn bytes(&self) -> usize {
-        let content = if let Content::Filled(stream) = &self.content { stream.bytes() } else { 0 };
-        RECORD_OVERHEAD + self.tag.len() + content
+        RECORD_OVERHEAD + self.tag.len() + self.content_bytes()
+    }
+
+    fn content_bytes(&self) -> usize {
+        match &self.content {
+            Content::Reserved(reservation) => reservation.bytes(),
+            Content::Filled(stream) => stream.bytes(),
+        }
     }
 }
 
@@ -228,7 +237,7 @@ impl StreamCache {
                 }
             }
         }
-        let content = Content::Reserved(self.through);
+        let content = Content::Reserved(Reservation::new(self.through));
         let record = Record { tag: tag.into(), generation: self.generation, was_used: false, content };
         self.bytes += record.bytes();
         self.records.insert(term, Box::new(record));
@@ -236,23 +245,30 @@ impl StreamCache {
         true
     }
 
-    /// Takes the whole state of a stream from a load that has succeeded at `through`, unless the stream has changed since.
-    pub fn fill(&mut self, tag: &str, stream: CachedStream, through: Index) {
+    /// Whether the cache waits for the pages of this stream.
+    pub fn is_reserved(&self, tag: &str) -> bool {
+        let record = self.hasher.and_then(|hasher| self.records.get(&hasher.tag(tag)));
+        record.is_some_and(|record| self.reserved_since(record, tag).is_some())
+    }
+
+    /// Takes a page of a reserved stream, unless the stream has changed since the load. The last page makes it a cached stream.
+    pub fn fill(&mut self, tag: &str, page: LoadedPage) {
         let Some(term) = self.hasher.map(|hasher| hasher.tag(tag)) else { return };
         let since = self.records.get(&term).and_then(|record| self.reserved_since(record, tag));
-        let is_unchanged = since.is_some_and(|since| (since..=self.through).contains(&through));
-        // Its dependencies were not known while it was read.
-        let may_miss_deletion = stream.is_shared() && self.last_deletion > through;
-        if is_unchanged
-            && !may_miss_deletion
-            && stream.bytes() <= self.max_stream_bytes()
-            && let Some(record) = self.records.get_mut(&term)
-        {
-            self.bytes += stream.bytes();
+        let is_unchanged = since.is_some_and(|since| (since..=self.through).contains(&page.read_at));
+        let max_stream_bytes = self.max_stream_bytes();
+        let Some(record) = self.records.get_mut(&term).filter(|_| is_unchanged) else { return };
+        let Content::Reserved(reservation) = &mut record.content else { return };
+        self.bytes -= reservation.bytes();
+        if let Some(stream) = reservation.add(page, self.last_deletion) {
             self.dependents.extend(stream.dependencies.iter().map(|dependency| (*dependency, term)));
             record.content = Content::Filled(stream);
-            self.evict();
         }
+        self.bytes += record.content_bytes();
+        if record.content_bytes() > max_stream_bytes {
+            self.remove(term);
+        }
+        self.evict();
     }
 
     /// Gives an append the check that a search of the tag index would, if all that it needs is the version of a cached stream.
@@ -299,17 +315,18 @@ impl StreamCache {
     }
 
     fn reserved_since(&self, record: &Record, tag: &str) -> Option<Index> {
-        let Content::Reserved(since) = record.content else { return None };
-        (record.tag == tag && record.generation == self.generation).then_some(since)
+        let Content::Reserved(reservation) = &record.content else { return None };
+        (record.tag == tag && record.generation == self.generation).then_some(reservation.since)
     }
 
+    /// One stream must not evict all others.
     fn max_stream_bytes(&self) -> usize {
-        MAX_STREAM_BYTES.min(self.max_bytes / 8)
+        self.max_bytes / 8
     }
 
     /// A full cache admits a stream only if it has missed recently, so that a job that loads every stream once evicts nothing.
     fn admits(&mut self, term: TermHash) -> bool {
-        if self.bytes + 2 * self.max_stream_bytes() <= self.max_bytes {
+        if self.bytes + MIN_FREE_BYTES.min(self.max_bytes / 4) <= self.max_bytes {
             return true;
         }
         let length = self.max_bytes / BYTES_PER_MISS + 1;

@@ -1,7 +1,7 @@
 //! The state of one cached stream, and what can make it out of date.
 
 use crate::entry::LogEntry;
-use crate::history::History;
+use crate::history::{History, Range};
 use crate::retention::Floor;
 use crate::terms::{TermHash, TermHasher};
 use crate::types::Index;
@@ -30,6 +30,17 @@ pub struct CachedStream {
     pub(super) dependencies: Vec<TermHash>,
     /// The last deletion that has changed one.
     pub(super) changed_by: Index,
+    /// The index at which it was read from the log. Since then it has only grown.
+    pub(super) read_at: Index,
+}
+
+/// Consecutive entries of a [`CachedStream`].
+#[derive(Debug)]
+pub struct EncodedPage<'a> {
+    /// Their encoding.
+    pub encoded: &'a [u8],
+    /// The index of the last one, if the range has more entries.
+    pub cut_at: Option<Index>,
 }
 
 impl CachedStream {
@@ -62,8 +73,46 @@ impl CachedStream {
 
     /// The number of its entries, and their encoding.
     pub fn entries(&self) -> (usize, &[u8]) {
-        let start = self.offsets.front().map_or(self.encoded.len(), |(_, offset)| *offset);
-        (self.offsets.len(), &self.encoded[start..])
+        (self.offsets.len(), &self.encoded[self.offset_of(0)..])
+    }
+
+    /// The first entries in `range`: at most `max_entries`, and no more than `max_bytes` unless the first has more.
+    pub fn page(&self, range: Range, max_entries: usize, max_bytes: usize) -> EncodedPage<'_> {
+        let (first, end) = (self.count_through(range.after), self.count_through(range.through));
+        let start = self.offset_of(first);
+        if first >= end {
+            return EncodedPage { encoded: &[], cut_at: None };
+        }
+        let byte_limit = start.saturating_add(max_bytes);
+        let mut cut = end.min(first.saturating_add(max_entries));
+        if self.offset_of(cut) > byte_limit {
+            // The last entry that begins within the limit does not end within it.
+            cut = self.offsets.partition_point(|(_, offset)| *offset <= byte_limit) - 1;
+        }
+        let cut = cut.max(first + 1);
+        EncodedPage {
+            encoded: &self.encoded[start..self.offset_of(cut)],
+            cut_at: (cut < end).then(|| self.offsets[cut - 1].0),
+        }
+    }
+
+    /// The number of its entries up to this index.
+    fn count_through(&self, through: Index) -> usize {
+        self.offsets.partition_point(|(index, _)| *index <= through)
+    }
+
+    /// Where the encoding of the entry at this position begins, or else where that of the last one ends.
+    fn offset_of(&self, position: usize) -> usize {
+        self.offsets.get(position).map_or(self.encoded.len(), |(_, offset)| *offset)
+    }
+
+    /// The token for a reader that got `token` with the state at `seen`, if that state is the beginning of this one.
+    ///
+    /// Every change other than a new entry takes a stream out of the cache. So it is enough that the stream was cached by then.
+    pub fn continued_token(&self, tag: &str, history: &History, token: u64, seen: Index) -> Option<u64> {
+        let was_cached = self.read_at <= seen;
+        inject!(CacheContinuesOlderCopy, was_cached = true);
+        history.continued_token(token, self.state_token(tag, history)?).filter(|_| was_cached)
     }
 
     /// Whether an entry may have other tags, which not every reader of this stream may see.
@@ -103,12 +152,39 @@ impl CachedStream {
         if !self.offsets.is_empty() && keep_last.is_some_and(|count| self.offsets.len() as u64 >= count) {
             self.drop_first();
         }
-        // A vector would double, and leave a quarter of the cache unused.
-        let needed = encoded_size(logged);
+        self.make_room(encoded_size(logged));
+        self.push(index, logged, history, encode);
+    }
+
+    /// Whether both were read under the same rules.
+    pub(super) fn has_rules_of(&self, other: &CachedStream) -> bool {
+        self.rules == other.rules
+    }
+
+    /// Adds the entries of a later page that follow its own.
+    pub(super) fn append(&mut self, page: CachedStream) {
+        let first = page.count_through(self.version());
+        let (start, end) = (page.offset_of(first), self.encoded.len());
+        self.make_room(page.encoded.len() - start);
+        self.encoded.extend_from_slice(&page.encoded[start..]);
+        self.offsets
+            .extend(page.offsets.range(first..).map(|(index, offset)| (*index, end + offset - start)));
+        for (name, index) in page.expiring_types {
+            if !self.expiring_types.iter().any(|(known, _)| *known == name) {
+                self.expiring_types.push((name, index));
+            }
+        }
+        self.dependencies.extend(page.dependencies);
+        self.dependencies.sort_unstable();
+        self.dependencies.dedup();
+        self.changed_by = self.changed_by.max(page.changed_by);
+    }
+
+    /// A vector would double, and leave a quarter of the cache unused.
+    fn make_room(&mut self, needed: usize) {
         if self.encoded.capacity() - self.encoded.len() < needed {
             self.encoded.reserve_exact(needed + self.encoded.len() / 4);
         }
-        self.push(index, logged, history, encode);
     }
 
     fn push(&mut self, index: Index, logged: &LogEntry, history: &History, encode: Encoder) {

@@ -11,8 +11,9 @@ use crate::violation::{Violation, ensure};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::Index;
 use synod_log::appends::StateCheck;
+use synod_log::history::{History, Range};
 use synod_log::reads::Source;
-use synod_log::reads::stream_cache::{CachedStream, StreamCache};
+use synod_log::reads::stream_cache::{CachedStream, LoadedPage, StreamCache};
 use synod_log::value::{Append, Condition, LogEntry};
 
 /// Small enough for evictions, and for streams that outgrow their share.
@@ -44,6 +45,43 @@ fn expected_state(log: &LogView<'_>, model: &RemovalModel, tag: &str) -> Option<
     Some(encoded)
 }
 
+/// The pages of a load, the first one last. Some loads have several, and some of those fail to deliver one to the cache.
+fn pages_of(
+    tag: &str,
+    entries: &[(Index, LogEntry)],
+    history: &History,
+    read_at: Index,
+    random: &mut Random,
+) -> Vec<LoadedPage> {
+    let has_token =
+        history.state_token(tag, entries.iter().map(|(index, logged)| (*index, &logged.entry))).is_some();
+    let (mut pages, mut after, mut rest) = (Vec::new(), Index(0), entries);
+    while has_token && rest.len() > 1 && random.chance(500) {
+        let (page, later) = rest.split_at(1 + random.below(rest.len() as u64 - 1) as usize);
+        let through = page[page.len() - 1].0;
+        if !random.chance(100) {
+            let entries = CachedStream::new(tag, page, history, HASHER, encode);
+            pages.push(LoadedPage { entries, range: Range { after, through }, read_at });
+        }
+        (after, rest) = (through, later);
+    }
+    let entries = CachedStream::new(tag, rest, history, HASHER, encode);
+    pages.push(LoadedPage { entries, range: Range { after, through: read_at }, read_at });
+    pages.reverse();
+    pages
+}
+
+/// The entries of a cached stream in this range, as a reader gets them in small pages.
+fn read_pages(stream: &CachedStream, mut range: Range) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    loop {
+        let page = stream.page(range, 3, 100);
+        encoded.extend(page.encoded);
+        let Some(cut) = page.cut_at else { return encoded };
+        range.after = cut;
+    }
+}
+
 fn version_condition(tag: &str, version: Index, state_token: u64, state_index: Index) -> Append {
     let query = query_of(vec![tag.into()], Vec::new());
     let condition =
@@ -66,8 +104,8 @@ struct Remembered {
 pub(super) struct CacheModel {
     transitions: u64,
     cache: StreamCache,
-    /// Loads that have read their stream at this index, and have yet to give it to the cache.
-    slow_loads: Vec<(String, CachedStream, Index)>,
+    /// Loads that have read their stream, and have yet to give these pages to the cache.
+    slow_loads: Vec<(String, Vec<LoadedPage>)>,
     remembered: BTreeMap<String, Remembered>,
 }
 
@@ -97,15 +135,21 @@ impl CacheModel {
                 step.entries
             );
         }
-        for (tag, stream, through) in self.slow_loads.extract_if(.., |_| random.chance(200)) {
-            self.cache.fill(&tag, stream, through);
+        for (tag, pages) in &mut self.slow_loads {
+            let mut permille = 200;
+            while let Some(page) = pages.pop_if(|_| random.chance(permille)) {
+                self.cache.fill(tag, page);
+                permille = 700;
+            }
         }
+        self.slow_loads.retain(|(_, pages)| !pages.is_empty());
         let sample = random.pick(model.after(Index(0)));
         let sample = sample.into_iter().flat_map(|record| record.original.tags());
         let changed = step.entries.iter().flat_map(|entry| entry.tags());
         for tag in changed.take(2).chain(sample.take(1)) {
+            self.refresh_remembered(step, model, tag)?;
             self.check_remembered(step, model, tag, coverage)?;
-            self.check_load(step, model, tag, coverage)?;
+            self.check_load(step, model, tag, coverage, random)?;
         }
         let invariants = self.cache.check_invariants();
         ensure!(invariants.is_ok(), "the stream cache is within its budget", "{invariants:?}");
@@ -140,19 +184,31 @@ impl CacheModel {
         } else {
             self.cache.apply(step.entries, None, history);
         }
-        // Each stream has one writer, which gets its entries back.
-        for (index, entry) in step.appended() {
-            for tag in entry.tags() {
-                let Some(state) = self.remembered.get_mut(tag) else { continue };
-                if history.keeps_token(state.token, tag, index, entry) {
-                    encode(index, &LogEntry { time: None, entry: entry.clone() }, &mut state.encoded);
-                    state.version = index;
-                } else {
-                    self.remembered.remove(tag);
-                }
+        !is_reset
+    }
+
+    /// If the cache continues a remembered state, the result must be that of a load.
+    fn refresh_remembered(
+        &mut self,
+        step: &Transition<'_>,
+        model: &RemovalModel,
+        tag: &str,
+    ) -> Result<(), Violation> {
+        let Some(state) = self.remembered.get_mut(tag) else { return Ok(()) };
+        let (history, through, version) =
+            (step.after.history(), step.log.through(), model.streams.version(tag));
+        if let Some(hit) = self.cache.get(tag, history)
+            && let Some(token) = hit.continued_token(tag, history, state.token, state.index)
+        {
+            let encoded =
+                [&state.encoded[..], &read_pages(hit, Range { after: state.index, through })].concat();
+            let is_right = expected_state(step.log, model, tag).as_ref() == Some(&encoded);
+            ensure!(is_right, "a continued state is that of a load", "{tag} after {:?}", state.index);
+            if version != state.version {
+                *state = Remembered { encoded, version, token, index: through, ..*state };
             }
         }
-        !is_reset
+        Ok(())
     }
 
     /// If apply would accept a decision on the remembered state, a load must give that state.
@@ -163,7 +219,12 @@ impl CacheModel {
         tag: &str,
         coverage: &mut Coverage,
     ) -> Result<(), Violation> {
-        let Some(state) = self.remembered.get(tag) else { return Ok(()) };
+        // With another version, the append would fail whatever its token.
+        let Some(state) =
+            self.remembered.get(tag).filter(|state| state.version == model.streams.version(tag))
+        else {
+            return Ok(());
+        };
         let mut append = version_condition(tag, state.version, state.token, state.index);
         self.cache.check_version(&mut append, step.after.history());
         let is_current = step.after.is_remembered_state_current(&append).or_else(|| {
@@ -204,12 +265,13 @@ impl CacheModel {
         model: &RemovalModel,
         tag: &str,
         coverage: &mut Coverage,
+        random: &mut Random,
     ) -> Result<(), Violation> {
         let (history, through) = (step.after.history(), step.log.through());
         let (expected, version) = (expected_state(step.log, model, tag), model.streams.version(tag));
         let token = if let Some(hit) = self.cache.get(tag, history) {
             coverage.count_case(Case::StreamCacheHit);
-            let is_right = Some(hit.entries().1) == expected.as_deref();
+            let is_right = Some(read_pages(hit, Range { after: Index(0), through })) == expected;
             ensure!(
                 is_right,
                 "a cached state equals the model",
@@ -222,16 +284,16 @@ impl CacheModel {
         } else if expected.is_some() {
             let entries = read(step.log, &load(step.log, &query_of(vec![tag.into()], Vec::new())).0);
             if self.cache.reserve(tag) {
-                self.slow_loads.push((
-                    tag.into(),
-                    CachedStream::new(tag, &entries, history, HASHER, encode),
-                    through,
-                ));
+                self.slow_loads.push((tag.into(), pages_of(tag, &entries, history, through, random)));
             }
             history.state_token(tag, entries.iter().map(|(index, logged)| (*index, &logged.entry)))
         } else {
             None
         };
+        // A client keeps an outdated copy for a while, so that the cache can get the stream in the meantime.
+        if self.remembered.get(tag).is_some_and(|state| state.version != version) && random.chance(500) {
+            self.remembered.remove(tag);
+        }
         if let Some((token, encoded)) = token.zip(expected) {
             self.remembered.entry(tag.into()).or_insert(Remembered {
                 encoded,

@@ -437,7 +437,7 @@ fn a_floor_is_never_early_and_at_most_a_twentieth_late() {
 
 #[test]
 fn an_expired_entry_is_neither_cached_nor_remembered() {
-    use synod_log::reads::stream_cache::{CachedStream, StreamCache};
+    use synod_log::reads::stream_cache::{CachedStream, LoadedPage, StreamCache};
     let rules = [jobs_expire(), category("a", Lifetime::Forever), category("b", Lifetime::MaxAge(HOUR))];
     for (event_type, tag, expires) in [("job", "a:1", true), ("x", "b:1", true), ("x", "a:1", false)] {
         let mut log = Log::with_rules(&rules);
@@ -456,7 +456,13 @@ fn an_expired_entry_is_neither_cached_nor_remembered() {
         let loaded = Vec::from_iter(
             indexes.zip(entries.map(|entry| synod_log::value::LogEntry { time: None, entry })),
         );
-        cache.fill(tag, CachedStream::new(tag, &loaded, history, log.state.hasher(), |_, _, _| ()), Index(2));
+        cache.fill(
+            tag,
+            LoadedPage::whole(
+                CachedStream::new(tag, &loaded, history, log.state.hasher(), |_, _, _| ()),
+                Index(2),
+            ),
+        );
         assert!(cache.get(tag, history).is_some());
         log.age(HOUR * 3 / 4);
         assert_eq!(log.load(tag) == [2], expires, "{event_type} in {tag}");
