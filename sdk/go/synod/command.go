@@ -39,18 +39,20 @@ type unproven struct {
 
 // run decides until an attempt has no conflict, or retries has ended.
 func (c *command[S]) run(ctx, retries context.Context) (Decision[S], error) {
+	cache := &c.stream.client.streamCache
+	// A call with a snapshot drops the copy, which may have erased entries.
+	remembered := cache.take(c.stream.tag)
 	if c.hasSnapshot {
 		if err := c.reload(ctx); err != nil {
 			return Decision[S]{}, err
 		}
 		return c.attemptUntil(ctx, retries)
 	}
-	cache := &c.stream.client.streamCache
-	c.known = cache.take(c.stream.tag)
+	c.known = remembered
 	defer func() { cache.put(c.stream.tag, c.known) }()
 	var earlier *unproven
 	// A command with a key must not be decided if the key was used, which only a linearizable read can tell.
-	if cache.capacity > 0 && c.set.key == nil && len(c.set.further) == 0 {
+	if cache.capacity > 0 && !c.known.canExpire && c.set.key == nil && len(c.set.further) == 0 {
 		appended, result, err := c.attemptLocally(ctx)
 		if err != nil || appended.LastIndex > 0 {
 			return Decision[S]{c.current, appended}, err

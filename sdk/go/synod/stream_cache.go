@@ -29,6 +29,8 @@ type streamCopy struct {
 	position string
 	// isCacheable: the copy may outlive the call.
 	isCacheable bool
+	// canExpire: the copy is empty, and only notes that the stream's last load was not cacheable.
+	canExpire bool
 }
 
 func (c streamCopy) version() uint64 {
@@ -93,11 +95,17 @@ func (s *Stream) refresh(
 		// A copy that is not cacheable was read during this call, so only a reset invalidates it.
 		isCurrent := !old.isCacheable || found.isCacheable
 		if err == nil && isCurrent && found.through >= old.through {
-			return streamCopy{append(old.entries, found.entries...), found.through, found.position, old.isCacheable}, true, nil
+			return old.extended(found), true, nil
 		}
 	}
 	found, err := s.client.load(ctx, s.Query(), []ReadOption{consistency})
-	return streamCopy{found.entries, found.through, found.position, found.isCacheable}, false, err
+	current = streamCopy{entries: found.entries, through: found.through, position: found.position, isCacheable: found.isCacheable}
+	return current, false, err
+}
+
+func (c streamCopy) extended(later matches) streamCopy {
+	c.entries, c.through, c.position = append(c.entries, later.entries...), later.through, later.position
+	return c
 }
 
 // streamCache has the most recently used copies. They need no log id, because a client is bound to one log permanently.
@@ -141,7 +149,9 @@ func (c *streamCache) remove(tag string) streamCopy {
 }
 
 func (c *streamCache) put(tag string, known streamCopy) {
-	if !c.wants(known) {
+	if known.through > 0 && !known.isCacheable {
+		known = streamCopy{canExpire: true}
+	} else if !c.wants(known) {
 		return
 	}
 	size := len(tag) + known.size()

@@ -35,3 +35,11 @@ func TestEachChangeOfAStreamIsAnotherRevision(t *testing.T) {
 		seen[revision] = true
 	}
 }
+
+func TestTheCacheNotesAStreamThatCanExpire(t *testing.T) {
+	cache := streamCache{capacity: defaultDecideCacheBytes}
+	cache.put("a", streamCopy{entries: make([]Entry, 2*shortStream), through: 200})
+	if known := cache.take("a"); !known.canExpire || len(known.entries) > 0 {
+		t.Errorf("the cache has %v", known)
+	}
+}

@@ -63,6 +63,17 @@ def test_a_command_loads_from_its_own_member_unless_that_is_turned_off(
     assert loads == [consistency] * 2
 
 
+def test_a_stream_that_can_expire_is_loaded_once_for_each_command(synod_log, reads):
+    stream = synod_log.stream("expiring")
+    transient = [synod.NewEntry("x", type="synod.transient")]
+    stream.append_many(transient)
+    stream.decide(COUNT, lambda _: transient)
+    reads.clear()
+    assert [stream.decide(COUNT, lambda _: transient).snapshot.state for _ in range(3)] == [2, 3, 4]
+    assert len(reads) == 3
+    assert synod_log._commands.cache.take("expiring").can_expire
+
+
 def test_changes_to_states_and_entries_are_not_remembered(synod_log):
     def vandal(state, entry):
         state.append(entry.headers.get("name"))

@@ -213,7 +213,8 @@ enum LocalAttempt<S, E> {
 
 impl<'a> Command<'a> {
     fn new(stream: &'a EventStream, has_snapshot: bool) -> Command<'a> {
-        let known = if has_snapshot { None } else { stream.client.stream_cache().take(&stream.tag) };
+        // A call with a snapshot drops the copy, which may have erased entries.
+        let known = stream.client.stream_cache().take(&stream.tag).filter(|_| !has_snapshot);
         Command { stream, has_snapshot, known: known.unwrap_or_default() }
     }
 
@@ -226,8 +227,8 @@ impl<'a> Command<'a> {
     ) -> LocalAttempt<S, E> {
         // A command with a key must not be decided if the key was used, which only a linearizable read can tell.
         let has_key = matches!(options.deduplication, Deduplication::Key(_));
-        let is_enabled = self.stream.client.stream_cache().is_enabled();
-        if has_key || self.has_snapshot || !options.conditions.is_empty() || !is_enabled {
+        let is_plain = !has_key && !self.has_snapshot && options.conditions.is_empty();
+        if !is_plain || self.known.can_expire || !self.stream.client.stream_cache().is_enabled() {
             return LocalAttempt::Undecided;
         }
         for attempt in 0..LOCAL_ATTEMPTS {

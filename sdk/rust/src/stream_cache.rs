@@ -32,6 +32,8 @@ pub(crate) struct StreamCopy {
     pub(crate) position: String,
     /// Whether the copy may outlive the call.
     pub(crate) is_cacheable: bool,
+    /// The copy is empty, and only notes that the stream's last load was not cacheable.
+    pub(crate) can_expire: bool,
     /// The number of first entries that have been in the cache, and their size.
     detached: usize,
     bytes: usize,
@@ -126,8 +128,9 @@ impl StreamCache {
     pub(crate) fn put(&mut self, tag: &str, mut copy: StreamCopy) {
         // One stream must not evict all others.
         let limit = self.capacity / 2;
-        if !copy.is_cacheable
-            || copy.entries.len() <= SHORT_STREAM
+        if copy.through > 0 && !copy.is_cacheable {
+            copy = StreamCopy { can_expire: true, ..StreamCopy::default() };
+        } else if copy.entries.len() <= SHORT_STREAM
             || copy.entries.iter().map(|entry| ENTRY_OVERHEAD + entry.payload.len()).sum::<usize>() > limit
         {
             return;

@@ -57,7 +57,8 @@ export class Command<S> {
     this.#known = this.#cache.take(tag) ?? this.#known;
     try {
       // A command with a key must not be decided if the key was used, which only a linearizable read can tell.
-      const mayBeLocal = this.#cache.isEnabled && !this.#call.firstResult && !this.#call.hasConditions;
+      const isPlain = !this.#call.firstResult && !this.#call.hasConditions;
+      const mayBeLocal = isPlain && this.#cache.isEnabled && !this.#known.canExpire;
       const earlier = mayBeLocal ? await this.#attemptLocally() : undefined;
       if (earlier && "appended" in earlier) return earlier;
       await this.#refresh("linearizable");

@@ -179,6 +179,8 @@ export class EventStream {
       };
       const command = new Command(call, cache);
       if (!snapshot) return command.runWithCache(this.tag);
+      // The copy may have erased entries.
+      cache.take(this.tag);
       const reload = (previous: Snapshot<S>) => this.fold(aggregate, { ...request, snapshot: previous });
       return command.run(await reload(snapshot), reload);
     });

@@ -17,6 +17,8 @@ export class StreamCopy {
   position: string;
   /** Whether the copy may outlive the call. */
   isCacheable: boolean;
+  /** The copy is empty, and only notes that the stream's last load was not cacheable. */
+  canExpire = false;
   through: number;
   /** The size of the first `#detached` entries. */
   size = ENTRY_OVERHEAD;
@@ -100,8 +102,11 @@ export class StreamCache {
     return copy;
   }
 
-  put(tag: string, copy: StreamCopy): void {
-    if (!this.wants(copy)) return;
+  put(tag: string, known: StreamCopy): void {
+    const canExpire = known.through > 0 && !known.isCacheable;
+    if (!canExpire && !this.wants(known)) return;
+    const copy = canExpire ? new StreamCopy() : known;
+    copy.canExpire = canExpire;
     // One stream must not evict all others.
     const limit = this.#capacity / 2;
     copy.detach(limit);

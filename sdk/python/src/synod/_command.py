@@ -133,6 +133,8 @@ class Command(Generic[S]):
             await self._wait_for(turn)
             if snapshot is None:
                 return await self._run_with_cache()
+            # The copy may have erased entries.
+            self._context.cache.take(self._tag)
             return await self._decide(await self._continue_snapshot(snapshot), self._continue_snapshot)
         finally:
             self._context.cache.put(self._tag, self._known)
@@ -150,7 +152,8 @@ class Command(Generic[S]):
         cache = self._context.cache
         self._known, earlier = cache.take(self._tag), None
         # A command with a key must not be decided if the key was used, which only a linearizable read can tell.
-        if cache.capacity > 0 and self._attempts.key is None and not self._attempts.has_conditions:
+        is_plain = self._attempts.key is None and not self._attempts.has_conditions
+        if is_plain and cache.capacity > 0 and not self._known.can_expire:
             earlier = await self._attempt_locally()
         if isinstance(earlier, Decision):
             return earlier

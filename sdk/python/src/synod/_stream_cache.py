@@ -26,6 +26,8 @@ class StreamCopy:
     position: str = ""
     #: Whether the copy may outlive the call.
     is_cacheable: bool = False
+    #: The copy is empty, and only notes that the stream's last load was not cacheable.
+    can_expire: bool = False
     size: int = _ENTRY_OVERHEAD
     #: The headers of each entry that `size` includes. They are the only part that the application can change.
     headers: list[dict[str, str]] = field(default_factory=list)
@@ -83,7 +85,9 @@ class StreamCache:
 
     def put(self, tag: str, copy: StreamCopy) -> None:
         """Remembers a copy, if it is worth keeping."""
-        if not self.wants(copy):
+        if copy.through > 0 and not copy.is_cacheable:
+            copy = StreamCopy(can_expire=True)
+        elif not self.wants(copy):
             return
         copy.record_new_entries()
         # One stream must not evict all others.
