@@ -122,13 +122,16 @@ impl CacheReader<'_> {
             return Lookup::Reserved;
         }
         let (view, tail) = (&self.view, self.cache.through());
-        let Some(stream) = self.cache.get(tag, &view.history).filter(|stream| is_readable(remote, stream))
-        else {
-            return Lookup::Miss;
-        };
-        let Some(state_token) =
+        let metrics = view.handle.history_store().metrics();
+        let stream = self.cache.get(tag, &view.history).filter(|stream| is_readable(remote, stream));
+        let state_token = stream.and_then(|stream| {
             stream.continued_token(tag, &view.history, position.state_token, position.seen())
-        else {
+        });
+        let (Some(stream), Some(state_token)) = (stream, state_token) else {
+            // The first page has counted a load of several.
+            if moment.is_none() {
+                metrics.stream_cache_misses.inc();
+            }
             return Lookup::Miss;
         };
         let last = moment.map_or(tail, |moment| moment.index);
@@ -144,7 +147,7 @@ impl CacheReader<'_> {
                 hasher,
             ),
         });
-        view.handle.history_store().metrics().stream_cache_hits.inc();
+        metrics.stream_cache_hits.inc();
         Lookup::Hit(CachedPage { next: next.map(Box::new), ..last_page(&page, last, state_token) })
     }
 
