@@ -1,7 +1,7 @@
 //! Which step comes first.
 
 use super::fixture::Fixture;
-use crate::model::observation::{FailureKind, MemberState, Transfer};
+use crate::model::observation::{FailureKind, MemberState, Obstacle, ObstacleKind, Transfer};
 use crate::plan::{BlockerKind, Step};
 
 #[test]
@@ -32,6 +32,15 @@ fn unready_pod_rolls_first_even_if_it_leads() {
     assert_eq!(f.step(), "transfer 0->1");
     f.set_leader(1);
     assert_eq!(f.step(), "delete pod 0");
+}
+
+#[test]
+fn roll_passes_over_a_pod_that_could_not_return_to_its_cordoned_node() {
+    let mut f = Fixture::formed(3);
+    f.new_revision("r2");
+    f.pod(2).node = Some("cordoned".into());
+    f.pod(2).obstacle = Some(Obstacle { node: "cordoned".into(), kind: ObstacleKind::Cordoned });
+    assert_eq!(f.step(), "evict 1");
 }
 
 #[test]
