@@ -28,11 +28,11 @@ pub struct EntryView<'a> {
     /// See [`NewEntry::payload`].
     pub payload: Bytes,
     /// Names and values, in strictly ascending order of the names.
-    pub headers: SmallVec<[(&'a str, &'a str); 4]>,
+    pub headers: SmallVec<(&'a str, &'a str), 4>,
     /// The type; empty for none.
     pub event_type: &'a str,
     /// The tags, as they were sent.
-    pub tags: SmallVec<[&'a str; 4]>,
+    pub tags: SmallVec<&'a str, 4>,
     /// See [`NewEntry::tombstone`].
     pub tombstone: i32,
     /// See [`NewEntry::due`].
@@ -58,7 +58,7 @@ pub struct AppendView<'a> {
     /// The request, whose own `entries` are empty.
     pub request: AppendRequest,
     /// The entries.
-    pub entries: SmallVec<[EntryView<'a>; 1]>,
+    pub entries: SmallVec<EntryView<'a>, 1>,
 }
 
 impl<'a> AppendView<'a> {

@@ -63,8 +63,8 @@ async fn a_member_outlives_a_full_output() {
 #[ignore = "suite: process"]
 async fn outcome_is_reported_once_and_only_for_appends() {
     let mut cluster = Cluster::start_formed(3).await;
-    for member in 1..3 {
-        cluster.members[member].kill();
+    for member in &mut cluster.members[1..] {
+        member.kill();
     }
     let client = cluster.members[0].client().timeout(Duration::from_millis(300));
     let seen = until("the others are missed", || async {

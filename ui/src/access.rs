@@ -35,7 +35,7 @@ impl Token {
     /// Returns 128 random bits.
     pub(crate) fn generate() -> io::Result<Token> {
         let mut bytes = [0; 16];
-        getrandom::getrandom(&mut bytes)?;
+        getrandom::fill(&mut bytes)?;
         Ok(Token(hex::encode(bytes)))
     }
 

@@ -107,6 +107,10 @@ impl EventStream {
     ///
     /// # Errors
     /// See [`DecideError`].
+    #[expect(
+        clippy::result_large_err,
+        reason = "applications match on the public error, so it cannot be boxed"
+    )]
     pub async fn decide<S: Aggregate, C: Into<Change>, E>(
         &self,
         decide: impl FnMut(&S) -> Result<C, E>,
@@ -121,6 +125,10 @@ impl EventStream {
     ///
     /// # Errors
     /// See [`DecideError`].
+    #[expect(
+        clippy::result_large_err,
+        reason = "applications match on the public error, so it cannot be boxed"
+    )]
     pub async fn decide_with<S: Aggregate, C: Into<Change>, E>(
         &self,
         mut snapshot: Option<Snapshot<S>>,

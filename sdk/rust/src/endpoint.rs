@@ -146,6 +146,7 @@ mod tls {
         if roots.is_empty() {
             return Err(invalid("it contains no PEM certificate".to_owned()));
         }
+        #[allow(deprecated, reason = "rustls deprecates ring only for its lack of post-quantum key exchange")]
         let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_safe_default_protocol_versions()
             .map_err(io::Error::other)?

@@ -50,6 +50,7 @@ impl Connector {
                 return Err(Error::config("ca", "the file contains no PEM certificate"));
             }
         }
+        #[allow(deprecated, reason = "rustls deprecates ring only for its lack of post-quantum key exchange")]
         let tls =
             rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
                 .with_safe_default_protocol_versions()

@@ -171,13 +171,13 @@ impl<'a> Element<'a> {
             let end = usize::try_from(reader.buffer_position()).ok()?;
             match event {
                 Event::Start(tag) => open.push(Element {
-                    name: String::from_utf8_lossy(tag.local_name().as_ref()).into_owned(),
+                    name: tag.local_name().as_ref().to_owned(),
                     span: start..end,
                     content: "",
                     is_encoded: tag
                         .try_get_attribute("Encoded")
                         .ok()?
-                        .is_some_and(|flag| *flag.value == *b"true"),
+                        .is_some_and(|flag| flag.value == "true"),
                     children: Vec::new(),
                 }),
                 Event::End(_) => {

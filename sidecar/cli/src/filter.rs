@@ -69,7 +69,7 @@ pub(super) fn to_wire(query: &Query) -> v1::Query {
 /// Describes a query in words, such as `type paid or refunded, category order`.
 pub(super) fn describe_query(query: &v1::Query) -> String {
     let item = |item: &v1::QueryItem| {
-        let types = Some(format!("type {}", item.types.join(" or "))).filter(|_| !item.types.is_empty());
+        let types = (!item.types.is_empty()).then(|| format!("type {}", item.types.join(" or ")));
         let tags = item.tags.iter().map(|tag| format!("tag {tag}"));
         let categories = item.categories.iter().map(|category| format!("category {category}"));
         Vec::from_iter(types.into_iter().chain(tags).chain(categories)).join(", ")

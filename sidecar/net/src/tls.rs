@@ -161,9 +161,15 @@ pub fn parse_roots(pem: &[u8]) -> io::Result<RootCertStore> {
     if roots.is_empty() { Err(io::Error::other("no certificate in it")) } else { Ok(roots) }
 }
 
+/// The cryptography of all connections.
+#[allow(deprecated, reason = "rustls deprecates ring only for its lack of post-quantum key exchange")]
+pub fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
 /// The configuration of a client without a certificate, which verifies the server's name.
 pub fn client_config(roots: RootCertStore) -> io::Result<ClientConfig> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
@@ -205,7 +211,7 @@ impl Paths {
         let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|e| content_error(&self.key, e))?;
         let (roots, ca_expires) = self.roots(files)?;
         let roots = Arc::new(roots);
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = provider();
         // If the files are replaced one after the other, the CAs may come first: a certificate that
         // they did not sign is rejected here.
         verify_chain(&chain, &roots, expires, &provider).map_err(|e| content_error(path, e))?;

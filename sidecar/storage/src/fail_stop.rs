@@ -5,8 +5,7 @@
 //! instead of closed, and a reader that repairs a segment reports only to its client. So the rule is enforced below
 //! all of them, and the next commit ends the member.
 
-use crate::files::{Files, is_shortage};
-use redb::StorageBackend;
+use crate::files::{Files, RandomAccessFile, is_shortage};
 use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
@@ -43,7 +42,7 @@ impl FailStop {
         Arc::new(FailStop { inner, failure: Failure::default() })
     }
 
-    fn file(&self, name: &str, inner: Box<dyn StorageBackend>) -> Box<dyn StorageBackend> {
+    fn file(&self, name: &str, inner: Box<dyn RandomAccessFile>) -> Box<dyn RandomAccessFile> {
         Box::new(FailStopFile { inner, name: name.to_owned(), failure: self.failure.clone() })
     }
 }
@@ -65,11 +64,11 @@ impl Files for FailStop {
         self.inner.list()
     }
 
-    fn open(&self, name: &str, write: bool) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, name: &str, write: bool) -> io::Result<Box<dyn RandomAccessFile>> {
         Ok(self.file(name, self.inner.open(name, write)?))
     }
 
-    fn create(&self, name: &str) -> io::Result<Box<dyn StorageBackend>> {
+    fn create(&self, name: &str) -> io::Result<Box<dyn RandomAccessFile>> {
         Ok(self.file(name, self.failure.run_unless_failed(name, || self.inner.create(name))?))
     }
 
@@ -88,12 +87,12 @@ impl Files for FailStop {
 
 #[derive(Debug)]
 struct FailStopFile {
-    inner: Box<dyn StorageBackend>,
+    inner: Box<dyn RandomAccessFile>,
     name: String,
     failure: Failure,
 }
 
-impl StorageBackend for FailStopFile {
+impl RandomAccessFile for FailStopFile {
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
     }

@@ -2,7 +2,6 @@
 
 use crate::StorageError;
 use crate::descriptors;
-use redb::StorageBackend;
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, renameat, statvfs, unlinkat};
 use rustix::io::Errno;
 use std::fmt::Debug;
@@ -19,6 +18,25 @@ const OBSOLETE_FILES: [&str; 3] = ["log/journal-0", "log/journal-witness", "syno
 const OBSOLETE_WAL_HEADER: [u8; 16] = *b"synodwal\x01\0\0\0\0\0\0\0";
 /// File that is locked while the directory is open.
 pub(crate) const LOCK: &str = "LOCK";
+
+/// An open file of a [`Files`] directory. Each method fails with the error of the system.
+#[expect(clippy::len_without_is_empty, reason = "a file is no collection")]
+pub trait RandomAccessFile: Debug + Send + Sync + 'static {
+    /// The length in bytes.
+    fn len(&self) -> io::Result<u64>;
+    /// Fills all of `out` from this offset on.
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()>;
+    /// Truncates the file, or extends it with zeros.
+    fn set_len(&self, len: u64) -> io::Result<()>;
+    /// Makes all earlier writes durable.
+    fn sync_data(&self) -> io::Result<()>;
+    /// Writes all of `data` at this offset.
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()>;
+    /// Called by redb once, when it has finished with the file.
+    fn close(&self) -> io::Result<()> {
+        Ok(())
+    }
+}
 
 /// A flat directory of files that one process uses.
 ///
@@ -42,12 +60,12 @@ pub trait Files: Debug + Send + Sync {
     ///
     /// # Errors
     /// Returns an error if the file does not exist or may not be opened.
-    fn open(&self, name: &str, write: bool) -> io::Result<Box<dyn StorageBackend>>;
+    fn open(&self, name: &str, write: bool) -> io::Result<Box<dyn RandomAccessFile>>;
     /// Creates an empty file, and replaces an existing one.
     ///
     /// # Errors
     /// Returns an error if the file cannot be created.
-    fn create(&self, name: &str) -> io::Result<Box<dyn StorageBackend>>;
+    fn create(&self, name: &str) -> io::Result<Box<dyn RandomAccessFile>>;
     /// Renames a file, and replaces an existing one with the new name.
     ///
     /// # Errors
@@ -189,12 +207,12 @@ impl Files for Directory {
         Ok(names)
     }
 
-    fn open(&self, name: &str, write: bool) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, name: &str, write: bool) -> io::Result<Box<dyn RandomAccessFile>> {
         let file = self.open_file(name, if write { OFlags::RDWR } else { OFlags::RDONLY })?;
         Ok(Box::new(FileBackend(file)))
     }
 
-    fn create(&self, name: &str) -> io::Result<Box<dyn StorageBackend>> {
+    fn create(&self, name: &str) -> io::Result<Box<dyn RandomAccessFile>> {
         Ok(Box::new(FileBackend(self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)?)))
     }
 
@@ -216,9 +234,9 @@ impl Files for Directory {
 
 /// A file without its own lock, since the directory has one.
 #[derive(Debug)]
-struct FileBackend(File);
+pub(crate) struct FileBackend(pub(crate) File);
 
-impl StorageBackend for FileBackend {
+impl RandomAccessFile for FileBackend {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
     }

@@ -47,7 +47,7 @@ mod wal;
 mod wal_position;
 mod write;
 
-pub use files::{DIRECTORY, Files, is_bad_sector};
+pub use files::{DIRECTORY, Files, RandomAccessFile, is_bad_sector};
 pub use fuzzing::check_stored;
 pub use load::SlotRecords;
 pub use offline::create::{check_empty, create, create_on};

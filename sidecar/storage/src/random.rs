@@ -15,8 +15,7 @@ pub fn random_member_id() -> Result<MemberId, StorageError> {
 pub(crate) fn random_u64() -> Result<u64, StorageError> {
     loop {
         let mut bytes = [0_u8; 8];
-        getrandom::getrandom(&mut bytes)
-            .map_err(|error| StorageError::Database(redb::Error::Io(error.into())))?;
+        getrandom::fill(&mut bytes).map_err(|error| StorageError::Database(redb::Error::Io(error.into())))?;
         let number = u64::from_le_bytes(bytes);
         if number != 0 {
             return Ok(number);

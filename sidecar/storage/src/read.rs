@@ -9,7 +9,7 @@ use crate::segment::records::{RecordTable, cluster};
 use crate::segment::{Db, trim_through, with_file_name};
 use crate::view::View;
 use crate::wal::{Recent, Shared};
-use redb::{ReadOnlyTable, ReadTransaction};
+use redb::{ReadOnlyTable, ReadTransaction, ReadableTable};
 use std::sync::{Arc, Weak};
 use synod_log::value::{LogEntry, entries_added};
 use synod_paxos::{ClusterId, DurableState, Index, Slot};

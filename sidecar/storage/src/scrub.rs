@@ -10,6 +10,7 @@ use crate::segment::records::cluster;
 use crate::segment::{file_name, trim_through, with_file_name};
 use crate::view::View;
 use bytes::Bytes;
+use redb::ReadableTable;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use synod_log::{Slot, SystemState};

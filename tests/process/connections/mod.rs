@@ -236,7 +236,7 @@ async fn the_limit_of_open_files_is_raised() {
     };
     let cluster = Cluster::start_with(1, prepare).await;
     cluster.form().await;
-    let hard = getrlimit(Resource::Nofile).maximum.map_or(i64::MAX as u64, |hard| hard);
+    let hard = getrlimit(Resource::Nofile).maximum.unwrap_or(i64::MAX as u64);
     assert_eq!(cluster.members[0].metric("synod_open_files_limit"), hard);
 }
 

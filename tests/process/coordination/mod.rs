@@ -21,6 +21,7 @@ pub(crate) fn lasting(value: &'static str) -> LockOptions {
     LockOptions { ttl: Some(Duration::from_hours(1)), value: value.into() }
 }
 
+#[expect(clippy::result_large_err, reason = "it passes on the SDK's error")]
 pub(crate) async fn append_under(client: &Client, lock: &str, token: u64) -> Result<Appended, AppendError> {
     client.append_with(vec!["guarded".into()], AppendOptions::default().with_lock(lock, token)).await
 }

@@ -15,7 +15,8 @@ const LATENCY: std::time::Duration = std::time::Duration::from_millis(200);
 async fn serve(listener: TcpListener, certificate: String, key: String, keys: Arc<Mutex<(Value, u32)>>) {
     let issuer = format!("https://{}", listener.local_addr().unwrap());
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
-    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config = rustls::ServerConfig::builder_with_provider(synod_net::tls::provider());
+    let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config =
         config.with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap()).unwrap();
     let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));

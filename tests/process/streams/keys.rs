@@ -4,6 +4,7 @@ use super::*;
 use futures::StreamExt;
 use futures::future::join_all;
 
+#[expect(clippy::result_large_err, reason = "it passes on the SDK's error")]
 async fn append(client: &Client, key: &str) -> Result<Appended, AppendError> {
     client.append_with(vec![key.to_owned().into(), "second entry".into()], with_key(key)).await
 }

@@ -88,6 +88,7 @@ pub(crate) async fn claim_one(queue: &Queue) -> Job {
 }
 
 /// Appends the result of a job, and acknowledges the job with it.
+#[expect(clippy::result_large_err, reason = "it passes on the SDK's error")]
 pub(crate) async fn complete(client: &Client, job: &Job) -> Result<Appended, AppendError> {
     let result = NewEntry::new(job.entry.index.to_string()).event_type("result");
     client.append_entries(vec![result], AppendOptions::default().with_ack(job)).await

@@ -12,6 +12,7 @@ mod rates;
 /// Time in which a member that cannot reach a majority does not append.
 const NEVER: Duration = Duration::from_secs(2);
 
+#[expect(clippy::result_large_err, reason = "it passes on the SDK's error")]
 async fn append_within(log: &Client, timeout: Duration) -> Result<u64, AppendError> {
     let options = AppendOptions { timeout: Some(timeout), ..AppendOptions::default() };
     log.append_with(vec!["entry".into()], options).await.map(|appended| appended.first_index)

@@ -154,6 +154,10 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     /// See [`ProposeError`].
+    #[expect(
+        clippy::result_large_err,
+        reason = "applications match on the public error, so it cannot be boxed"
+    )]
     pub async fn propose(&self, command: impl Into<NewEntry>) -> Result<M::Output, ProposeError> {
         self.propose_with(command, AppendOptions::default()).await
     }
@@ -162,6 +166,10 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     /// See [`ProposeError`].
+    #[expect(
+        clippy::result_large_err,
+        reason = "applications match on the public error, so it cannot be boxed"
+    )]
     pub async fn propose_with(
         &self,
         command: impl Into<NewEntry>,
@@ -205,6 +213,10 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Appends a command once every live replica can apply it, and after the earlier proposals of the same task.
+    #[expect(
+        clippy::result_large_err,
+        reason = "applications match on the public error, so it cannot be boxed"
+    )]
     async fn admit_and_append(
         &self,
         command: NewEntry,

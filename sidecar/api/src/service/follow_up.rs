@@ -47,7 +47,7 @@ impl Worker<'_> {
 
     async fn expire(mut self) {
         // The cursors take turns, so that one with a large backlog or an unreadable file does not hold back the others.
-        for turn in 0_usize.. {
+        for turn in 0..=usize::MAX {
             let handle = self.shared.handle();
             let mut positions = handle.watch();
             positions.mark_unchanged();

@@ -19,7 +19,7 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::Xxh3Default;
 
 /// The entries of an append. Most appends have one, which needs no allocation.
-pub type Entries = SmallVec<[Entry; 1]>;
+pub type Entries = SmallVec<Entry, 1>;
 
 /// Entries that share a slot and get consecutive indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

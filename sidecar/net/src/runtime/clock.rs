@@ -66,6 +66,6 @@ pub fn random_seed() -> std::io::Result<u64> {
 /// Random bytes from the operating system, fit for a secret.
 pub fn random_bytes<const N: usize>() -> std::io::Result<[u8; N]> {
     let mut bytes = [0; N];
-    getrandom::getrandom(&mut bytes)?;
+    getrandom::fill(&mut bytes)?;
     Ok(bytes)
 }

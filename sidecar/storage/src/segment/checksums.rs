@@ -8,10 +8,11 @@
 //! it. A file without them comes from a killed process. redb's own checks verify it
 //! when it is opened, and then it gets checksums.
 
+use super::redb_file::RedbFile;
 use crate::StorageError;
-use crate::files::{Files, explain_io_error, is_bad_sector};
+use crate::files::{Files, RandomAccessFile, explain_io_error, is_bad_sector};
 use parking_lot::{Mutex, RwLock};
-use redb::{Builder, DatabaseError, StorageBackend};
+use redb::{Builder, DatabaseError};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::{self, ErrorKind};
@@ -87,7 +88,7 @@ pub(crate) fn remove_checksums(files: &dyn Files, name: &str) -> io::Result<()> 
 }
 
 /// Reads a whole file and passes each block to `each`; `None` for one that the disk cannot read.
-fn for_each_block(file: &dyn StorageBackend, mut each: impl FnMut(usize, Option<&[u8]>)) -> io::Result<()> {
+fn for_each_block(file: &dyn RandomAccessFile, mut each: impl FnMut(usize, Option<&[u8]>)) -> io::Result<()> {
     let length = file.len()?;
     let mut piece = vec![0; READ_BYTES];
     let mut offset = 0;
@@ -199,7 +200,7 @@ impl FileState {
     ///
     /// # Errors
     /// Returns an error if the file cannot be read.
-    pub(crate) fn fill(&self, file: &dyn StorageBackend) -> io::Result<()> {
+    pub(crate) fn fill(&self, file: &dyn RandomAccessFile) -> io::Result<()> {
         let mut checksums = self.checksums.write();
         for_each_block(file, |number, block| {
             if checksums.len() <= number {
@@ -222,7 +223,7 @@ struct Location {
 /// The file of a database, with verified reads.
 #[derive(Debug)]
 pub(crate) struct ChecksummedFile {
-    inner: Box<dyn StorageBackend>,
+    inner: Box<dyn RandomAccessFile>,
     file_state: Arc<FileState>,
     /// Where the file is, if it is written.
     location: Option<Location>,
@@ -231,7 +232,7 @@ pub(crate) struct ChecksummedFile {
 impl ChecksummedFile {
     /// Returns a file for reading, with its known checksums.
     pub(crate) fn read_only(
-        inner: Box<dyn StorageBackend>,
+        inner: Box<dyn RandomAccessFile>,
         checksums: Vec<u64>,
     ) -> io::Result<(ChecksummedFile, Arc<FileState>)> {
         ChecksummedFile::new(inner, checksums, None)
@@ -241,7 +242,7 @@ impl ChecksummedFile {
     pub(crate) fn writable(
         files: &Arc<dyn Files>,
         name: &str,
-        inner: Box<dyn StorageBackend>,
+        inner: Box<dyn RandomAccessFile>,
     ) -> io::Result<(ChecksummedFile, Arc<FileState>)> {
         let checksums = load_checksums(&**files, name).unwrap_or_default();
         remove_checksums(&**files, name)?;
@@ -249,7 +250,7 @@ impl ChecksummedFile {
     }
 
     fn new(
-        inner: Box<dyn StorageBackend>,
+        inner: Box<dyn RandomAccessFile>,
         checksums: Vec<u64>,
         location: Option<Location>,
     ) -> io::Result<(ChecksummedFile, Arc<FileState>)> {
@@ -299,7 +300,7 @@ impl ChecksummedFile {
     }
 }
 
-impl StorageBackend for ChecksummedFile {
+impl RandomAccessFile for ChecksummedFile {
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
     }
@@ -392,13 +393,13 @@ impl StorageBackend for ChecksummedFile {
 /// A file with writes kept in memory, so that the file itself does not change.
 #[derive(Debug)]
 struct Overlay {
-    inner: Box<dyn StorageBackend>,
+    inner: Box<dyn RandomAccessFile>,
     length: AtomicU64,
     /// The changed blocks, by number.
     written: Mutex<BTreeMap<u64, Vec<u8>>>,
 }
 
-impl StorageBackend for Overlay {
+impl RandomAccessFile for Overlay {
     fn len(&self) -> io::Result<u64> {
         Ok(self.length.load(Ordering::Acquire))
     }
@@ -472,7 +473,7 @@ pub(crate) fn verify_and_compute(files: &dyn Files, name: &str) -> Result<Option
     match Builder::new()
         .set_cache_size(READ_BYTES)
         .set_check_integrity_on_open(true)
-        .create_with_backend(overlay)
+        .create_with_backend(RedbFile(overlay))
     {
         Ok(database) => drop(database),
         Err(DatabaseError::Storage(redb::StorageError::Io(error)))

@@ -6,18 +6,20 @@ pub(crate) mod contents;
 pub(crate) mod layout;
 pub(crate) mod pieces;
 pub(crate) mod records;
+mod redb_file;
 mod sparse;
 pub(crate) mod worker;
 
 use crate::StorageError;
 use crate::encoding::{self, ExtentRecord, FORMAT, META, PEERS, RECORDS, Summary, name};
-use crate::files::{Files, explain_io_error, is_shortage};
+use crate::files::{Files, RandomAccessFile, explain_io_error, is_shortage};
 use checksums::{ChecksummedFile, FileState};
 use records::stored_format;
 use redb::{
     Builder, Database, DatabaseError, ReadOnlyDatabase, ReadTransaction, ReadableDatabase, ReadableTable,
-    StorageBackend, TransactionError, WriteTransaction,
+    TransactionError, WriteTransaction,
 };
+use redb_file::RedbFile;
 use sparse::SparseFile;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -121,7 +123,7 @@ pub(crate) fn with_file_name<T>(
     })
 }
 
-fn open_file(files: &dyn Files, name: &str, write: bool) -> Result<Box<dyn StorageBackend>, StorageError> {
+fn open_file(files: &dyn Files, name: &str, write: bool) -> Result<Box<dyn RandomAccessFile>, StorageError> {
     let explain = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::NotFound => StorageError::file(files, name, "it is missing"),
         _ => explain_io_error(files.path(), error),
@@ -150,7 +152,7 @@ pub(crate) fn open_writable(
     let database = Builder::new()
         .set_cache_size(cache_bytes)
         .set_check_integrity_on_open(!is_checksummed)
-        .create_with_backend(file)
+        .create_with_backend(RedbFile(file))
         .map_err(|error| explain_open_error(&**files, name, error))?;
     if !is_checksummed {
         files.open(name, false).and_then(|file| file_state.fill(&*file)).map_err(unusable)?;
@@ -211,7 +213,7 @@ fn open_with(
     let (file, file_state) = opened_file.map_err(|error| explain_io_error(files.path(), error))?;
     let database = Builder::new()
         .set_cache_size(OLDER_CACHE_BYTES)
-        .open_read_only_with_backend(file)
+        .open_read_only_with_backend(RedbFile(file))
         .map_err(|error| explain_open_error(files, name, error))?;
     Ok((Arc::new(database), file_state))
 }
@@ -263,7 +265,7 @@ fn create_segment(files: &Arc<dyn Files>, number: u64, cache_bytes: usize) -> Re
         ChecksummedFile::writable(files, &name, SparseFile::wrap(created)).map_err(explain)?;
     let database = Builder::new()
         .set_cache_size(cache_bytes)
-        .create_with_backend(file)
+        .create_with_backend(RedbFile(file))
         .map_err(|error| explain_open_error(&**files, &name, error))?;
     let transaction = begin(&database)?;
     {

@@ -15,7 +15,7 @@
 use crate::StorageError;
 use crate::encoding::{PieceKey, StoredRecord, damaged_record};
 use bytes::{Buf, Bytes, BytesMut};
-use redb::{ReadOnlyTable, Table};
+use redb::{ReadOnlyTable, ReadableTable, Table};
 use std::ops::RangeInclusive;
 use synod_log::encoding::EntryList;
 use synod_log::limits;

@@ -3,8 +3,8 @@
 //! redb rounds the page of a large value up to a power of two, and writes all of it: 2 MiB for an entry of 1 MiB. Where the file
 //! has grown and was never written, it reads as zeros already, so the zeros at the end of such a page are not written.
 
+use crate::files::RandomAccessFile;
 use parking_lot::Mutex;
-use redb::StorageBackend;
 use std::collections::BTreeMap;
 use std::io;
 
@@ -16,7 +16,7 @@ const MIN_PADDING_BYTES: usize = 64 << 10;
 /// A file with the same contents as if every write had been complete.
 #[derive(Debug)]
 pub(super) struct SparseFile {
-    inner: Box<dyn StorageBackend>,
+    inner: Box<dyn RandomAccessFile>,
     holes: Mutex<Holes>,
 }
 
@@ -39,7 +39,7 @@ impl Holes {
 }
 
 impl SparseFile {
-    pub(super) fn wrap(inner: Box<dyn StorageBackend>) -> Box<dyn StorageBackend> {
+    pub(super) fn wrap(inner: Box<dyn RandomAccessFile>) -> Box<dyn RandomAccessFile> {
         Box::new(SparseFile { inner, holes: Mutex::default() })
     }
 }
@@ -49,7 +49,7 @@ fn padding(data: &[u8]) -> usize {
     data.rchunks_exact(BLOCK_BYTES).take_while(|block| **block == [0; BLOCK_BYTES]).count() * BLOCK_BYTES
 }
 
-impl StorageBackend for SparseFile {
+impl RandomAccessFile for SparseFile {
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
     }
@@ -94,10 +94,10 @@ impl StorageBackend for SparseFile {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
-    use redb::backends::InMemoryBackend;
+    use crate::files::FileBackend;
     use xxhash_rust::xxh3::xxh3_64;
 
-    fn contents(file: &dyn StorageBackend) -> Vec<u8> {
+    fn contents(file: &dyn RandomAccessFile) -> Vec<u8> {
         let mut bytes = vec![0; file.len().unwrap() as usize];
         file.read(0, &mut bytes).unwrap();
         bytes
@@ -110,8 +110,11 @@ mod tests {
         for seed in 0..40 {
             let mut draws = (seed << 32..).map(|number: u64| xxh3_64(&number.to_le_bytes()));
             let mut below = |bound: u64| draws.next().unwrap() % bound;
-            let file = SparseFile { inner: Box::new(InMemoryBackend::new()), holes: Mutex::default() };
-            let model = InMemoryBackend::new();
+            let file = SparseFile {
+                inner: Box::new(FileBackend(tempfile::tempfile().unwrap())),
+                holes: Mutex::default(),
+            };
+            let model = FileBackend(tempfile::tempfile().unwrap());
             let mut units = 0;
             for step in 1..=30 {
                 if units == 0 || below(4) == 0 {

@@ -4,8 +4,7 @@ use super::record::{self, Entry};
 use super::sector::{self, BLOCK, BLOCK_CONTENT_BYTES, FIRST_RECORD_OFFSET};
 use super::witness;
 use crate::StorageError;
-use crate::files::{Files, explain_io_error};
-use redb::StorageBackend;
+use crate::files::{Files, RandomAccessFile, explain_io_error};
 
 pub(super) const FILE_NAMES: [&str; 2] = ["wal-0", "wal-1"];
 /// Number of blocks per write when a file is created.
@@ -38,7 +37,7 @@ pub(crate) fn remove_orphans(files: &dyn Files) -> std::io::Result<()> {
 /// One of the files.
 #[derive(Debug)]
 struct File {
-    file: Box<dyn StorageBackend>,
+    file: Box<dyn RandomAccessFile>,
     /// The number of the last record in it.
     last: u64,
 }
@@ -170,20 +169,20 @@ impl Wal {
 }
 
 /// Returns all bytes of a file.
-pub(super) fn read_all(file: &dyn StorageBackend) -> std::io::Result<Vec<u8>> {
+pub(super) fn read_all(file: &dyn RandomAccessFile) -> std::io::Result<Vec<u8>> {
     let mut bytes = vec![0; usize::try_from(file.len()?).map_err(std::io::Error::other)?];
     file.read(0, &mut bytes)?;
     Ok(bytes)
 }
 
 /// Whether a file of an earlier run has the right length and no invalid sector.
-fn is_reusable(file: &dyn StorageBackend, number: usize, length: u64) -> bool {
+fn is_reusable(file: &dyn RandomAccessFile, number: usize, length: u64) -> bool {
     let is_valid = || read_all(file).is_ok_and(|bytes| sector::decode(&bytes, number).1.is_empty());
     file.len().is_ok_and(|found| found == length) && is_valid()
 }
 
 /// Creates a file of empty blocks, without a sync.
-fn create(files: &dyn Files, number: usize, length: u64) -> std::io::Result<Box<dyn StorageBackend>> {
+fn create(files: &dyn Files, number: usize, length: u64) -> std::io::Result<Box<dyn RandomAccessFile>> {
     let file = files.create(FILE_NAMES[number])?;
     file.set_len(length)?;
     fill(&*file, number, 0..length)?;
@@ -191,7 +190,7 @@ fn create(files: &dyn Files, number: usize, length: u64) -> std::io::Result<Box<
 }
 
 /// Writes empty blocks over a range of a file.
-fn fill(file: &dyn StorageBackend, number: usize, range: std::ops::Range<u64>) -> std::io::Result<()> {
+fn fill(file: &dyn RandomAccessFile, number: usize, range: std::ops::Range<u64>) -> std::io::Result<()> {
     let blocks = range.end as usize / BLOCK;
     let (zeros, mut sectors) = (vec![0; FILL_BLOCKS.min(blocks) * BLOCK_CONTENT_BYTES], Vec::new());
     for first in (range.start as usize / BLOCK..blocks).step_by(FILL_BLOCKS) {

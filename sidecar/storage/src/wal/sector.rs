@@ -39,7 +39,7 @@ pub(super) fn encode<'a>(content: &[u8], file: usize, at: u64, buffer: &'a mut V
 /// Returns the content of a whole file, and the offsets of the invalid sectors in that content, ascending.
 pub(super) fn decode(bytes: &[u8], file: usize) -> (Vec<u8>, Vec<usize>) {
     let (mut content, mut invalid) = (Vec::with_capacity(bytes.len()), Vec::new());
-    for (number, sector) in bytes.chunks_exact(SECTOR).enumerate() {
+    for (number, sector) in bytes.as_chunks::<SECTOR>().0.iter().enumerate() {
         let (part, stored) = sector.split_at(SECTOR_CONTENT_BYTES);
         content.extend_from_slice(part);
         if stored != checksum(part, file, (number * SECTOR) as u64) {

@@ -5,9 +5,8 @@
 //! is invalid: an older copy of a file, or a database that fell back to its previous transaction.
 
 use crate::StorageError;
-use crate::files::{Files, explain_io_error};
+use crate::files::{Files, RandomAccessFile, explain_io_error};
 use crate::segment::file_name;
-use redb::StorageBackend;
 use synod_paxos::WriteCounter;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -29,7 +28,7 @@ pub(super) struct Witness {
 
 /// The witness file, open for writing.
 #[derive(Debug)]
-pub(super) struct WitnessFile(Box<dyn StorageBackend>);
+pub(super) struct WitnessFile(Box<dyn RandomAccessFile>);
 
 impl WitnessFile {
     /// Opens the file, or creates it durably if it is missing or damaged. Returns `None` if there is no space.
@@ -74,8 +73,8 @@ impl Witness {
     fn encode(self) -> [u8; FILE_BYTES] {
         let mut bytes = [0; FILE_BYTES];
         let numbers = [self.key, self.sequence, self.written.0, u64::from(self.is_record)];
-        for (field, number) in bytes.chunks_exact_mut(8).zip(numbers) {
-            field.copy_from_slice(&number.to_le_bytes());
+        for (field, number) in bytes.as_chunks_mut::<8>().0.iter_mut().zip(numbers) {
+            *field = number.to_le_bytes();
         }
         let checksum = xxh3_64(&bytes[..32]);
         bytes[32..].copy_from_slice(&checksum.to_le_bytes());

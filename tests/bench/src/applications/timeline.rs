@@ -29,8 +29,8 @@ impl Timeline {
 
     /// The operations in each whole second.
     pub(crate) fn rates(&self) -> Vec<f64> {
-        let seconds = self.operations.chunks_exact(TICKS_PER_SECOND);
-        seconds.map(|ticks| f64::from(ticks.iter().sum::<u32>())).collect()
+        let (seconds, _) = self.operations.as_chunks::<TICKS_PER_SECOND>();
+        seconds.iter().map(|ticks| f64::from(ticks.iter().sum::<u32>())).collect()
     }
 
     /// The counts of the ticks during seals, and of those between them.

@@ -114,7 +114,7 @@ async fn nats_load_times(options: &Options) -> anyhow::Result<[f64; 2]> {
 /// Appends with new keys while `left` is positive. Returns the number of failures.
 async fn append_with_keys(client: Client, left: Arc<AtomicU64>, bar: indicatif::ProgressBar) -> u64 {
     let mut failures = 0;
-    while let Ok(number) = left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)) {
+    while let Ok(number) = left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)) {
         let deduplication = Deduplication::Key(IdempotencyKey::new(format!("request-{number}")));
         let appended =
             client.append_with(vec![PAYLOAD], AppendOptions { deduplication, ..Default::default() }).await;

@@ -139,6 +139,7 @@ impl History {
     ///
     /// # Errors
     /// Returns the client's error, which is recorded too.
+    #[expect(clippy::result_large_err, reason = "it passes on the SDK's error")]
     pub async fn append(
         &self,
         client: &Client,
@@ -153,6 +154,7 @@ impl History {
     ///
     /// # Errors
     /// As [`History::append`].
+    #[expect(clippy::result_large_err, reason = "it passes on the SDK's error")]
     pub async fn append_labeled(
         &self,
         client: &Client,

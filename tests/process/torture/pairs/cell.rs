@@ -307,6 +307,7 @@ impl<'a> Run<'a> {
         assert_eq!(*known, payload, "lost or diverged: two entries at index {index}");
     }
 
+    #[expect(clippy::result_large_err, reason = "it passes on the SDK's error")]
     async fn append(&mut self, member: usize, timeout: Duration) -> Result<(), AppendError> {
         self.appends += 1;
         // Long enough that a flipped bit in its WAL record hits the record's content.

@@ -2,13 +2,12 @@
 //! simulator's runs on real files, and for the tests of the storage engine.
 
 use parking_lot::{Mutex, MutexGuard};
-use redb::StorageBackend;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_storage::Files;
+use synod_storage::{Files, RandomAccessFile};
 
 /// What Linux returns if a disk cannot read a sector: `EIO`.
 const INPUT_OUTPUT_ERROR: i32 = 5;
@@ -219,12 +218,12 @@ impl Files for Disk {
         Ok(self.medium().image.names.keys().cloned().collect())
     }
 
-    fn open(&self, name: &str, _write: bool) -> io::Result<Box<dyn StorageBackend>> {
+    fn open(&self, name: &str, _write: bool) -> io::Result<Box<dyn RandomAccessFile>> {
         let file = self.medium().image.names.get(name).copied().ok_or(io::ErrorKind::NotFound)?;
         Ok(Box::new(OpenFile { disk: self.clone(), file }))
     }
 
-    fn create(&self, name: &str) -> io::Result<Box<dyn StorageBackend>> {
+    fn create(&self, name: &str) -> io::Result<Box<dyn RandomAccessFile>> {
         let file = self.medium().image.files.keys().last().map_or(0, |last| last + 1);
         self.execute(Operation::Create { file, name: name.to_owned() })?;
         Ok(Box::new(OpenFile { disk: self.clone(), file }))
@@ -243,7 +242,7 @@ impl Files for Disk {
     }
 }
 
-impl StorageBackend for OpenFile {
+impl RandomAccessFile for OpenFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.disk.medium().image.files[&self.file].len() as u64)
     }

@@ -75,7 +75,7 @@ fn number(bytes: &[u8], at: usize) -> u64 {
 
 /// Returns the sequence number and the offset of every block of a WAL file that begins like a record.
 pub fn find_records(file: &[u8]) -> impl Iterator<Item = (u64, usize)> {
-    let blocks = (0..).step_by(BLOCK).zip(file.chunks_exact(BLOCK));
+    let blocks = (0..).step_by(BLOCK).zip(file.as_chunks::<BLOCK>().0);
     blocks.filter(|(_, block)| block.starts_with(b"synodjnl")).map(|(at, block)| (number(block, 40), at))
 }
 
