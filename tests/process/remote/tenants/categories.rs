@@ -136,6 +136,25 @@ async fn cached_streams_show_no_other_category() {
     assert_eq!(secured.cluster.members[0].metric("synod_stream_cache_hits_total"), 1);
 }
 
+#[tokio::test]
+async fn continued_load_shows_no_other_category() {
+    let (_secured, [shop, other]) = start(limited(&["order"])).await;
+    let load =
+        |stream: &str, position| ReadRequest { stream: Some(stream.into()), position, ..Default::default() };
+    let mut positions = Vec::new();
+    for stream in ["order:1", "salary:1"] {
+        let page = other.call::<ReadResponse>("Log/Read", load(stream, String::new())).await.unwrap();
+        assert!(page.cacheable);
+        positions.push(page.position);
+    }
+    other.append(tagged(&["order:1", "salary:1"])).await.unwrap();
+    let [order, salary] = positions.try_into().unwrap();
+    let later = shop.call::<ReadResponse>("Log/Read", load("order:1", order)).await.unwrap().entries;
+    assert_eq!(Vec::from_iter(later.iter().map(|entry| &entry.tags[..])), [["order:1"]]);
+    let denied = shop.call::<ReadResponse>("Log/Read", load("salary:1", salary)).await.unwrap_err();
+    assert_eq!(denied.reason(), Reason::PermissionDenied);
+}
+
 /// Regression: the filler has no tag and a condition, so it was denied too, and the session's later appends timed out.
 #[tokio::test]
 async fn every_grant_can_use_up_a_sequence_number() {

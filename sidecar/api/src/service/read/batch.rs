@@ -271,15 +271,9 @@ impl Batch {
         let stream = selection.whole_stream().filter(|_| state.is_some() && first == Index(1));
         let state_token = stream.map_or(0, |tag| loads::state_token(&self.view, tag, &selected));
         let more = page.through < self.last;
-        // The cache serves several pages only of a stream that has a token.
-        if let Some(tag) = stream.filter(|_| *fills_cache && (!more || state_token != 0)) {
-            loads::fill(
-                &self.view,
-                tag,
-                &selected,
-                Range { after: Index(0), through: page.through },
-                self.last,
-            );
+        if let Some(tag) = stream.filter(|_| *fills_cache) {
+            let range = Range { after: Index(0), through: page.through };
+            loads::fill_page(&self.view, tag, &selected, range, self.last, state_token);
         }
         let entries = selection.encoded(selected);
         self.bytes += entries.iter().map(memory_size).sum::<usize>();

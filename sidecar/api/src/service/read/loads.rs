@@ -20,7 +20,7 @@ use synod_proto::v1::ReadResponse;
 pub(crate) enum Lookup {
     /// The cache has the stream.
     Hit(CachedPage),
-    /// The log must be read, and the cache wants the result: see [`fill`].
+    /// The log must be read, and the cache wants the result: see [`fill_page`].
     Reserved,
     /// The log must be read.
     Miss,
@@ -89,14 +89,12 @@ impl CacheReader<'_> {
         self.load(remote, tag, |stream, view, last| {
             let page = stream.page(Range { after: Index(0), through: last }, bounds.entries, bounds.bytes);
             let state_token = stream.state_token(tag, &view.history);
-            let Some(cut) = page.cut_at else {
-                return Some(last_page(&page, last, state_token.unwrap_or(0)));
-            };
             // If entries can expire, later pages may need some that the cache has dropped.
-            let state_token = state_token?;
-            let moment = Moment::of_lasting_stream(&view.history, tag, last, view.handle.hasher());
-            let next = Position::of_page(cut, &moment, last, view.handle.hasher());
-            Some(CachedPage { next: Some(next.into()), ..last_page(&page, last, state_token) })
+            if page.cut_at.is_some() && state_token.is_none() {
+                return None;
+            }
+            let next = page.cut_at.map(|cut| next_position(view, tag, cut, None, last));
+            Some(CachedPage { next, ..last_page(&page, last, state_token.unwrap_or(0)) })
         })
     }
 
@@ -118,6 +116,9 @@ impl CacheReader<'_> {
         Earlier { position, moment }: &Earlier<'_>,
         bounds: PageSize,
     ) -> Lookup {
+        if !may_load(remote, tag) {
+            return Lookup::Miss;
+        }
         if moment.is_some() && self.cache.is_reserved(tag) {
             return Lookup::Reserved;
         }
@@ -137,18 +138,9 @@ impl CacheReader<'_> {
         let last = moment.map_or(tail, |moment| moment.index);
         let page =
             stream.page(Range { after: position.through(), through: last }, bounds.entries, bounds.bytes);
-        let hasher = view.handle.hasher();
-        let next = page.cut_at.map(|cut| match moment {
-            Some(moment) => Position::of_page(cut, moment, tail, hasher),
-            None => Position::of_page(
-                cut,
-                &Moment::of_lasting_stream(&view.history, tag, last, hasher),
-                tail,
-                hasher,
-            ),
-        });
+        let next = page.cut_at.map(|cut| next_position(view, tag, cut, *moment, tail));
         metrics.stream_cache_hits.inc();
-        Lookup::Hit(CachedPage { next: next.map(Box::new), ..last_page(&page, last, state_token) })
+        Lookup::Hit(CachedPage { next, ..last_page(&page, last, state_token) })
     }
 
     /// Begins a load. `page_of` gets the cached stream, a view and their index, and returns `None` if the log must be read.
@@ -158,10 +150,7 @@ impl CacheReader<'_> {
         tag: &str,
         page_of: impl FnOnce(&CachedStream, &ReadView, Index) -> Option<CachedPage>,
     ) -> Lookup {
-        let readable = remote.and_then(Remote::readable);
-        if !(1..=limits::TAG_BYTES).contains(&tag.len())
-            || readable.is_some_and(|allowed| !allowed.contain(tag))
-        {
+        if !may_load(remote, tag) {
             return Lookup::Miss;
         }
         let (view, last) = (&self.view, self.cache.through());
@@ -190,15 +179,56 @@ fn last_page(page: &EncodedPage<'_>, last: Index, state_token: u64) -> CachedPag
     CachedPage { encoded: Bytes::copy_from_slice(page.encoded), last, next: None, state_token }
 }
 
+/// The position after a page that ends at `cut`, in a log that ends at `tail`. The first page of a load has no `moment` yet.
+fn next_position(
+    view: &ReadView,
+    tag: &str,
+    cut: Index,
+    moment: Option<&Moment>,
+    tail: Index,
+) -> Box<Position> {
+    let hasher = view.handle.hasher();
+    let moment =
+        moment.cloned().unwrap_or_else(|| Moment::of_lasting_stream(&view.history, tag, tail, hasher));
+    Box::new(Position::of_page(cut, &moment, tail, hasher))
+}
+
+/// Whether the stream's name is valid, and the client may read it. A batch looks into the cache before it authorizes its reads.
+fn may_load(remote: Option<&Remote>, tag: &str) -> bool {
+    (1..=limits::TAG_BYTES).contains(&tag.len())
+        && remote.and_then(Remote::readable).is_none_or(|allowed| allowed.contain(tag))
+}
+
 /// Whether the client may see all tags of the stream's entries, given that it may read the stream.
 fn is_readable(remote: Option<&Remote>, stream: &CachedStream) -> bool {
     remote.and_then(Remote::readable).is_none() || !stream.is_shared()
 }
 
-/// Gives the cache the entries of a reserved stream in `range`, as a load from index 1 has read them at `last`.
-pub(crate) fn fill(view: &ReadView, tag: &str, entries: &[(Index, LogEntry)], range: Range, last: Index) {
-    let entries = CachedStream::new(tag, entries, &view.history, view.handle.hasher(), encode_entry);
-    view.handle.stream_cache().fill(tag, LoadedPage { entries, range, read_at: last });
+/// Gives the cache the whole state of a reserved stream, as it was at `last`.
+pub(super) fn fill(view: &ReadView, tag: &str, entries: &[(Index, LogEntry)], last: Index) {
+    let page = LoadedPage::whole(encode(view, tag, entries), last);
+    view.handle.stream_cache().fill(tag, page);
+}
+
+/// Gives the cache a page of a reserved stream: its entries in `range`, from a load that shows it at `last`.
+pub(super) fn fill_page(
+    view: &ReadView,
+    tag: &str,
+    entries: &[(Index, LogEntry)],
+    range: Range,
+    last: Index,
+    state_token: u64,
+) {
+    // The cache serves several pages only of a stream that has a token.
+    let is_only_page = range.after == Index(0) && range.through >= last;
+    if is_only_page || state_token != 0 {
+        let page = LoadedPage { entries: encode(view, tag, entries), range, read_at: last };
+        view.handle.stream_cache().fill(tag, page);
+    }
+}
+
+fn encode(view: &ReadView, tag: &str, entries: &[(Index, LogEntry)]) -> CachedStream {
+    CachedStream::new(tag, entries, &view.history, view.handle.hasher(), encode_entry)
 }
 
 /// The state token of a page of a stream's state.

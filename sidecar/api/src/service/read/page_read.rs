@@ -306,17 +306,9 @@ impl PageRead {
         let stream = self.loaded_stream().filter(|_| first == Index(1));
         let of_page = stream.map_or(0, |tag| loads::state_token(view, tag, &page.entries));
         let position = position.with_state_token(self.state_token(view, of_page));
-        // The cache serves several pages only of a stream that has a token.
-        let is_only_page = range.after == Index(0) && !has_more;
-        if let Some(tag) = stream.filter(|_| self.fills_cache && (is_only_page || position.state_token != 0))
-        {
-            loads::fill(
-                view,
-                tag,
-                &page.entries,
-                Range { through: if has_more { through } else { last }, ..range },
-                last,
-            );
+        if let Some(tag) = stream.filter(|_| self.fills_cache) {
+            let range = Range { through: if has_more { through } else { last }, ..range };
+            loads::fill_page(view, tag, &page.entries, range, last, position.state_token);
         }
         let response = ReadResponse {
             entries: selection.encoded(page.entries),

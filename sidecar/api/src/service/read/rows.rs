@@ -158,13 +158,7 @@ impl RowReader<'_> {
             }
             if fills_cache && is_head_the_state(&view, tag) {
                 let head = found.filter(|(_, logged)| !logged.entry.is_tombstone());
-                loads::fill(
-                    &view,
-                    tag,
-                    head.map_or(&[], std::slice::from_ref),
-                    Range { after: Index(0), through },
-                    through,
-                );
+                loads::fill(&view, tag, head.map_or(&[], std::slice::from_ref), through);
             }
             Some(row(tag, found))
         }));
