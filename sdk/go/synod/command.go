@@ -91,21 +91,20 @@ func (c *command[S]) attemptLocally(ctx context.Context) (_ Appended, _ *unprove
 		if attempt > 0 && c.known.version() == before {
 			break
 		}
-		basis := c.known.revision()
 		change, hasReturned, err := c.tentativeChange()
 		// A position needs the stream's version as the only condition.
 		if !hasReturned || err == nil && change.hasConditions() {
 			break
 		}
 		if err != nil || len(change.Entries) == 0 {
-			return Appended{}, &unproven{basis, err}, nil
+			return Appended{}, &unproven{c.known.revision(), err}, nil
 		}
 		appended, err := c.append(ctx, change, c.known.position)
 		if isConflict(err) {
 			continue
 		}
 		if errors.Is(err, ErrNotAppended) && !failed(err).retryable() && ctx.Err() == nil {
-			return Appended{}, &unproven{basis, err}, nil
+			return Appended{}, &unproven{c.known.revision(), err}, nil
 		}
 		return appended, nil, err
 	}
