@@ -48,7 +48,7 @@ func (a *appendOptions) encode(entries []NewEntry) (*encodedAppend, *Error) {
 	// The size is not known yet, so the append is written to a shared buffer, and then copied.
 	buffer := wireBuffers.Get().(*[]byte)
 	defer wireBuffers.Put(buffer)
-	encoder := appendEncoder{fieldWriter: fieldWriter{wire: (*buffer)[:0]}}
+	encoder := appendEncoder{wire: (*buffer)[:0]}
 	if err := cmp.Or(encoder.conditions(a), encoder.rareFields(a)); err != nil {
 		return nil, err
 	}

@@ -226,7 +226,7 @@ func TestAllocationsDoNotGrowWithEntriesOrAppends(t *testing.T) {
 	entries := slices.Repeat([]NewEntry{{Payload: make([]byte, 200), Type: "t", Tags: []string{"b", "a"}, Delay: 1}}, 100)
 	options := &appendOptions{conditions: []Condition{{FailIf: Tags("a"), Exact: true}}}
 	// The whole of encode is not measured, because its pool drops buffers at random under the race detector.
-	encoder := appendEncoder{fieldWriter: fieldWriter{wire: make([]byte, 0, 1<<20)}}
+	encoder := appendEncoder{wire: make([]byte, 0, 1<<20)}
 	allocations := testing.AllocsPerRun(10, func() {
 		_, _ = encoder.conditions(options), encoder.rareFields(options)
 		for at := range entries {

@@ -156,8 +156,7 @@ var dialError = regexp.MustCompile(`^.*Error while dialing: (.*)"$`)
 
 // failed converts the error of a gRPC call or a context.
 func failed(err error) *Error {
-	var known *Error
-	if errors.As(err, &known) {
+	if known, ok := errors.AsType[*Error](err); ok {
 		return known
 	}
 	rpcStatus, ok := status.FromError(err)

@@ -13,7 +13,7 @@ use crate::run;
 
 /// The oldest Go version that can build the programs, according to their go.mod files.
 const MIN_GO_MAJOR: u32 = 1;
-const MIN_GO_MINOR: u32 = 26;
+const MIN_GO_MINOR: u32 = 27;
 
 const IPROUTE2: &str = "iproute2";
 const IPROUTE2_FILES: &[&str] = &["/usr/sbin/ip", "/sbin/ip", "/usr/bin/ip"];

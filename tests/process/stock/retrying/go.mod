@@ -1,6 +1,6 @@
 module stock
 
-go 1.26.0
+go 1.27.0
 
 require github.com/hashicorp/go-retryablehttp v0.7.8
 
