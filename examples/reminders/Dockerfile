@@ -1,5 +1,5 @@
 # A Celery worker with the SDK, whose wheel is in this folder (README.md).
-FROM python:3.13-slim
+FROM python:3.15-slim
 COPY requirements.txt synod_client-*.whl /tmp/
 RUN pip install --no-cache-dir --requirement /tmp/requirements.txt /tmp/synod_client-*.whl
 WORKDIR /app

@@ -1,5 +1,5 @@
 # The database with the SDK, whose wheel is in this folder (README.md).
-FROM python:3.13-slim
+FROM python:3.15-slim
 COPY synod_client-*.whl /tmp/
 RUN pip install --no-cache-dir /tmp/synod_client-*.whl
 COPY database.py /

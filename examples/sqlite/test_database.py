@@ -8,7 +8,7 @@ import sqlite3
 import subprocess
 import sys
 from contextlib import closing
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from http.client import HTTPConnection
 from pathlib import Path
 from types import SimpleNamespace
@@ -161,7 +161,7 @@ def test_a_new_replica_catches_up_before_it_listens(synod_cluster, synod_log, st
 
 
 def apply(database, index, *statements):
-    time = datetime.fromtimestamp(index, timezone.utc)
+    time = datetime.fromtimestamp(index, UTC)
     return database.apply(SimpleNamespace(index=index, time=time, payload=json.dumps(statements)))
 
 

@@ -19,7 +19,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, nullcontext
 from dataclasses import asdict
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from itertools import count
 
 import synod
@@ -144,7 +144,7 @@ def time_json(time: datetime | None) -> int | None:
 
 
 def entry_json(entry: synod.Entry) -> dict:
-    time = entry.time and entry.time.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
+    time = entry.time and entry.time.astimezone(UTC).isoformat().replace("+00:00", "Z")
     labels = {"headers": entry.headers or None, "type": entry.type or None, "tags": entry.tags or None}
     labels |= {"tombstone": entry.tombstone, "redacted": entry.redacted, "due_ms": time_json(entry.due_time)}
     labels |= {"order_tag": entry.tag_of("order"), "order_id": entry.id_of("order")}
@@ -420,7 +420,7 @@ class Adapter:
         if "versions" in args:
             given["conditions"] = [synod.Condition.version_is(*pair) for pair in args["versions"].items()]
         if "due_ms" in args:
-            given["at"] = datetime.fromtimestamp(args["due_ms"] / 1000, timezone.utc)
+            given["at"] = datetime.fromtimestamp(args["due_ms"] / 1000, UTC)
         if "cancel" in args:
             given["cancel"] = synod.Cancellation(**args["cancel"])
         for name in args.keys() & {"ack", "lease"}:
@@ -495,7 +495,7 @@ class Adapter:
         if isinstance(start, dict):
             place = {"start": start.get("index"), "consumer": start.get("consumer")}
             if "time" in start:
-                place = {"start": datetime.fromisoformat(start["time"].replace("Z", "+00:00"))}
+                place = {"start": datetime.fromisoformat(start["time"])}
         place |= {"require_leader": True} if args.get("require_leader") else {}
         until = end["index"] if isinstance(end, dict) else end
         stream = await invoke(
@@ -794,7 +794,7 @@ class Adapter:
         if "index" in args:
             given["position"] = (args["log_id"], args["index"])
         if "position_time" in args:
-            given["position_time"] = datetime.fromisoformat(args["position_time"].replace("Z", "+00:00"))
+            given["position_time"] = datetime.fromisoformat(args["position_time"])
         if uses_aio(args):
             replica = await AsyncReplica.start(log, store, **given)
         else:

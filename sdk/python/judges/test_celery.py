@@ -8,7 +8,7 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager, suppress
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -159,7 +159,7 @@ def test_another_connection_routes_by_a_binding_and_a_message_is_requeued(broker
 
 
 def test_an_eta_without_a_time_zone_is_a_timer_in_utc(broker, synod_log):
-    eta = datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=1)
+    eta = datetime.now(UTC).replace(microsecond=0) + timedelta(days=1)
     note.apply_async(["later"], eta=eta.replace(tzinfo=None), connection=broker)
     (entry,) = synod_log.stream("celery:queue/celery/0").load().entries
     assert entry.due_time == eta

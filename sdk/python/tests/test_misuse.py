@@ -208,7 +208,7 @@ class Misuse(RuleBasedStateMachine):
                 entry = asyncio.run(asyncio.wait_for(anext(reader.entries), timeout))
             else:
                 entry = reader.entries._stream.next(timeout=timeout)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             return
         except synod.SynodError as error:
             assert error.reason is Reason.DEADLINE

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 
@@ -64,6 +64,6 @@ def test_a_start_at_a_time_continues_from_an_index() -> None:
         [entries((5, None), (6, 99)), transport("lost")],
         [entries((7, 99), (8, 100))],
     ) as (log, starts):
-        subscription = log.subscribe(datetime.fromtimestamp(100, timezone.utc))
+        subscription = log.subscribe(datetime.fromtimestamp(100, UTC))
         assert subscription.caught_up
         assert (next(subscription).index, starts) == (8, [0, 5, 7])

@@ -2,7 +2,7 @@
 
 import socket
 import subprocess
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -34,7 +34,7 @@ def test_new_delays_are_right_again_and_schedules_can_be_reset():
 
         log.append("in two hours", type="timer", delay=7200)
         assert not queue.claim()
-        tomorrow = datetime.now(timezone.utc) + timedelta(days=1)
+        tomorrow = datetime.now(UTC) + timedelta(days=1)
         assert schedule.get().next_time > tomorrow
         subprocess.run([cluster.program, "admin", "reset-clock", f"--data-dir={cluster.directory}/dev-0"], check=True)
         assert schedule.get().next_time < tomorrow

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum
 from functools import reduce
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Unpack
 
 from synod import _validate
 from synod._append_request import AppendOptions, AppendRequest, Payload
@@ -20,17 +20,12 @@ from synod._retry import Backoff
 from synod._state import Loaded, StateReader, check_start
 from synod.v1 import log_pb2
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
-S = TypeVar("S")
-
 #: The initial states that streams can share.
 _IMMUTABLE = (type(None), int, float, str, bytes, Enum)
 
 
 @dataclass(frozen=True)
-class Aggregate(Generic[S]):
+class Aggregate[S]:
     """How a state is derived from the entries of a stream."""
 
     #: Returns the state of a stream without entries, such as `dict`. None, a number, a str, bytes or an enum member can
@@ -48,7 +43,7 @@ class Aggregate(Generic[S]):
 
 
 @dataclass(frozen=True)
-class Snapshot(Generic[S]):
+class Snapshot[S]:
     """The state of a stream at a version. Store it anywhere, and pass it back to read only the later entries."""
 
     state: S
@@ -63,7 +58,7 @@ class Snapshot(Generic[S]):
 
 
 @dataclass(frozen=True)
-class Decision(Generic[S]):
+class Decision[S]:
     """The result of `EventStream.decide`."""
 
     #: The state on which the decision was made, without the new entries. For a duplicate, it may be any later state.
@@ -94,7 +89,7 @@ def check_synchronous(name: str, function: Any) -> None:
         raise TypeError(f"{name} must be a function, and not async")
 
 
-def check_arguments(aggregate: Aggregate[S], snapshot: Snapshot[S] | None) -> None:
+def check_arguments[S](aggregate: Aggregate[S], snapshot: Snapshot[S] | None) -> None:
     """Rejects values of other types."""
     if not isinstance(aggregate, Aggregate):
         raise _validate.wrong_type("aggregate", "an Aggregate", aggregate)
@@ -102,12 +97,12 @@ def check_arguments(aggregate: Aggregate[S], snapshot: Snapshot[S] | None) -> No
         raise _validate.wrong_type("snapshot", "a Snapshot", snapshot)
 
 
-def initial_state(aggregate: Aggregate[S]) -> S:
+def initial_state[S](aggregate: Aggregate[S]) -> S:
     """A new state for a stream without entries."""
     return aggregate.initial() if callable(aggregate.initial) else aggregate.initial
 
 
-def fold(aggregate: Aggregate[S], snapshot: Snapshot[S] | None, reader: StateReader) -> Snapshot[S]:
+def fold[S](aggregate: Aggregate[S], snapshot: Snapshot[S] | None, reader: StateReader) -> Snapshot[S]:
     """The current state of a stream. An application's snapshot may be the only record of expired entries, so it is
     not discarded after an expiry."""
     check_arguments(aggregate, snapshot)
@@ -123,7 +118,7 @@ def fold(aggregate: Aggregate[S], snapshot: Snapshot[S] | None, reader: StateRea
     return _advance(aggregate, Snapshot(initial_state(aggregate), 0, ""), reader.load())
 
 
-def _advance(aggregate: Aggregate[S], old: Snapshot[S], loaded: Loaded) -> Snapshot[S]:
+def _advance[S](aggregate: Aggregate[S], old: Snapshot[S], loaded: Loaded) -> Snapshot[S]:
     version = loaded.entries[-1].index if loaded.entries else old.version
     return Snapshot(reduce(aggregate.evolve, loaded.entries, old.state), version, loaded.position)
 
@@ -136,7 +131,7 @@ def is_conflict(error: NotAppendedError) -> bool:
     )
 
 
-class Attempts(Generic[S]):
+class Attempts[S]:
     """The function and the options of a call of `decide`, and when it tries again."""
 
     def __init__(

@@ -96,7 +96,7 @@ class TaskSubscription(Subscription):
         try:
             with _cancelled_with(self._link.scope, asyncio.current_task()):
                 page = await anext(self._pages)
-        except (asyncio.CancelledError, StopAsyncIteration):
+        except asyncio.CancelledError, StopAsyncIteration:
             error = self._link.scope.error or closed("subscription").error()
         except Exception as raised:
             error = raised

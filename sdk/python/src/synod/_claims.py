@@ -6,6 +6,7 @@ import secrets
 import threading
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
+from typing import Self
 
 from synod import _validate
 from synod._connection import Connection
@@ -54,7 +55,7 @@ class Claim:
         self._connection, self._sources = connection, sources
         self._id, self._unanswered = secrets.token_hex(16), 0
 
-    def __enter__(self) -> Claim:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

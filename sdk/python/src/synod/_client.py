@@ -8,10 +8,10 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import Future
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple, Self, Unpack
 
 from synod import _reads, _subscription, _validate
-from synod._aggregate import Aggregate, Attempts, Change, Decision, S, Snapshot, fold
+from synod._aggregate import Aggregate, Attempts, Change, Decision, Snapshot, fold
 from synod._append_request import AppendOptions, AppendRequest, Payload, StreamAppendOptions, stream_options, tombstone
 from synod._appends import Appender, AppendFuture
 from synod._batcher import Batchers
@@ -36,9 +36,6 @@ from synod._stream_cache import DEFAULT_BYTES, StreamCache
 from synod._subscription import Last, Start, Subscription, Until
 from synod._tables import Table
 from synod.v1 import cluster_pb2
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 
 @dataclass(frozen=True)
@@ -114,7 +111,7 @@ class Client:
         #: Saved states of the application.
         self.checkpoints = Checkpoints(self._connection)
 
-    def __enter__(self) -> Client:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -408,7 +405,7 @@ class EventStream:
         version = entries[-1].index if entries else reader.version_before(start, loaded.through)
         return History(entries, version)
 
-    def fold(
+    def fold[S](
         self, aggregate: Aggregate[S], snapshot: Snapshot[S] | None = None, *, timeout: float | None = None
     ) -> Snapshot[S]:
         """The stream's current state. With a snapshot it reads only the entries from that on; one of another log or of a
@@ -418,7 +415,7 @@ class EventStream:
         reader = StateReader(self._client._batchers, self.query, "linearizable", timeout)
         return fold(aggregate, snapshot, reader)
 
-    def decide(
+    def decide[S](
         self,
         aggregate: Aggregate[S],
         decide: Callable[[S], Sequence[Payload] | Change],

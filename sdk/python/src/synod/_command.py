@@ -8,14 +8,13 @@ from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import Future, wait
 from dataclasses import dataclass, field
 from functools import partial, reduce
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from synod import _turns
 from synod._aggregate import (
     Aggregate,
     Attempts,
     Decision,
-    S,
     Snapshot,
     check_arguments,
     fold,
@@ -32,8 +31,6 @@ from synod._reads import Consistency
 from synod._state import Loaded, StateReader
 from synod._stream_cache import SHORT_STREAM, StreamCache, StreamCopy
 
-T = TypeVar("T")
-
 #: The attempts on the state of the client's own member. If that member lags, the first one conflicts, and the second has
 #: the entry that it lacked.
 _LOCAL_ATTEMPTS = 2
@@ -44,7 +41,7 @@ _INLINE_ENTRIES = 1_024
 class Runtime:
     """How a command or a projection waits. This one blocks the thread, and so never suspends."""
 
-    async def call(self, work: Callable[[], T]) -> T:
+    async def call[T](self, work: Callable[[], T]) -> T:
         """Runs a blocking function."""
         return work()
 
@@ -71,7 +68,7 @@ class Runtime:
             future.cancel()
 
 
-def run_blocking(coroutine: Coroutine[Any, Any, T]) -> T:
+def run_blocking[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Runs a coroutine that never suspends."""
     try:
         coroutine.send(None)
@@ -96,7 +93,7 @@ class CommandContext:
 
 
 @dataclass
-class _Unproven(Generic[S]):
+class _Unproven[S]:
     """The result of an attempt that has appended nothing, and so may be due to a state that was out of date."""
 
     #: The revision of the entries on which it was decided.
@@ -111,7 +108,7 @@ class _Unproven(Generic[S]):
         return Decision(self.result, None)
 
 
-class Command(Generic[S]):
+class Command[S]:
     """Decides until an attempt has no conflict."""
 
     def __init__(

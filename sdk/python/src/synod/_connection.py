@@ -234,7 +234,7 @@ class Connection:
             with self.headers(scope, method) as headers:
                 stub = method.channel.stub(method.descriptor)
                 yield stub, headers
-        except (ValueError, grpc.FutureCancelledError):
+        except ValueError, grpc.FutureCancelledError:
             # gRPC raises ValueError on a closed channel.
             scope.check()
             if not method.channel.is_current(stub):

@@ -15,7 +15,7 @@ from synod._retry_classes import RETRY_REASONS, WAIT_REASONS
 from synod.v1 import errors_pb2
 
 
-class Reason(str, enum.Enum):
+class Reason(enum.StrEnum):
     """Why a request failed. docs/operate/troubleshooting.md says what to do about each."""
 
     UNSPECIFIED = "UNSPECIFIED"
@@ -53,11 +53,8 @@ class Reason(str, enum.Enum):
     TOO_LARGE = "TOO_LARGE"
     DIVERGED = "DIVERGED"
 
-    def __str__(self) -> str:
-        return self.value
 
-
-class Resource(str, enum.Enum):
+class Resource(enum.StrEnum):
     """What a failure is about, where its reason can apply to several things."""
 
     UNSPECIFIED = "UNSPECIFIED"
@@ -87,9 +84,6 @@ class Resource(str, enum.Enum):
     FORMAT_LEVEL = "FORMAT_LEVEL"
     DEMOTION = "DEMOTION"
     MACHINE = "MACHINE"
-
-    def __str__(self) -> str:
-        return self.value
 
 
 class SynodError(Exception):

@@ -12,6 +12,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import timedelta
+from typing import Self
 
 from synod import _validate
 from synod._connection import ATTEMPT_TIMEOUT, Connection, next_timeout
@@ -118,7 +119,7 @@ class HeldLock(LockToken):
 
         self._connection.workers.run(keep)
 
-    def __enter__(self) -> HeldLock:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:

@@ -11,7 +11,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from synod import _reads, _validate
 from synod._command import Runtime
@@ -25,8 +25,6 @@ from synod._stream import Link, Page, Source, Stream
 from synod._subscription import Until, cursor_of
 from synod._threads import logger
 from synod.v1 import log_pb2
-
-T = TypeVar("T")
 
 #: A batch with so many entries takes no further message.
 _BATCH_ENTRIES = 500
@@ -253,7 +251,7 @@ class Projection:
     def _has(self, method: str) -> bool:
         return getattr(self._model, method, None) is not None
 
-    async def _call_model(self, method: str, returns: type[T], *arguments: Any) -> T:
+    async def _call_model[T](self, method: str, returns: type[T], *arguments: Any) -> T:
         # On its own thread, because the call may block this one, or the event loop.
         watchdog = threading.Timer(self._handler_timeout, _give_way, (method, self._lock))
         watchdog.daemon = True
@@ -266,7 +264,7 @@ class Projection:
             raise _validate.wrong_type(f"the result of {method}", f"a {returns.__name__}", result)
         return result
 
-    async def _call_log(self, work: Callable[[], T]) -> T:
+    async def _call_log[T](self, work: Callable[[], T]) -> T:
         try:
             return await self._runtime.call(work)
         except SynodError as error:

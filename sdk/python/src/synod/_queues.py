@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Literal, TypedDict
+from typing import Any, Literal, TypedDict, Unpack
 
 from synod import _validate
 from synod._claims import declare
@@ -25,9 +25,6 @@ from synod._queue_set import QueueSet
 from synod._reads import Consistency, consistency_of, decode_time
 from synod._worker import shorten_error
 from synod.v1 import log_pb2, queues_pb2
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 _MAX_UINT32 = (1 << 32) - 1
 

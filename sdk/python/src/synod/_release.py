@@ -29,7 +29,7 @@ def default_release(machine: Machine) -> str:
 def _source(kind: type) -> bytes:
     try:
         return Path(inspect.getfile(kind)).read_bytes()
-    except (OSError, TypeError):
+    except OSError, TypeError:
         # A class from `python -c`, a notebook or an archive has no file, so its compiled methods stand for it.
         methods = filter(inspect.isfunction, vars(kind).values())
         return repr([_stable(method.__code__) for method in methods]).encode()

@@ -8,21 +8,16 @@ from collections import deque
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import Self
 
 from synod import _validate
 from synod._connection import Connection
 from synod._errors import AttemptError, Reason, SynodError, closed
 from synod._threads import Scope
 
-if TYPE_CHECKING:
-    from typing_extensions import Self
-
-T = TypeVar("T")
-
 
 @dataclass
-class Page(Generic[T]):
+class Page[T]:
     """What a source yields."""
 
     items: Sequence[T]
@@ -34,7 +29,7 @@ class Page(Generic[T]):
     through: int = 0
 
 
-Source = Generator[Page[T], None, None]
+type Source[T] = Generator[Page[T]]
 
 
 @dataclass
@@ -49,7 +44,7 @@ class Link:
     is_stale: bool = False
 
 
-class Stream(Generic[T]):
+class Stream[T]:
     """An iterator that can be closed from another thread, and that repeats its error once it has failed.
 
     A worker fetches the next page while a caller waits, and only then. A caller that stops waiting therefore loses

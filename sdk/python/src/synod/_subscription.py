@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass, field
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Literal
 
 from synod import _reads, _validate
@@ -141,7 +141,7 @@ class Cursor:
         allows_gaps = request.HasField("query") or request.mode != log_pb2.READ_MODE_RAW
         entries = _reads.decode(connection, message.entries, getattr(request, "from") or None, allows_gaps=allows_gaps)
         if request.HasField("time"):
-            self.since = request.time.ToDatetime(timezone.utc)
+            self.since = request.time.ToDatetime(UTC)
         if entries:
             setattr(request, "from", entries[-1].index + 1)
         elif message.HasField("caught_up") and not request.HasField("from"):

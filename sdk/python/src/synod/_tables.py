@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, MutableMapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import Unpack
 
 from synod import _validate
 from synod._append_request import AppendOptions, Payload, StreamAppendOptions, stream_options, tombstone
@@ -17,9 +17,6 @@ from synod._reads import Consistency, consistency_of, decode_time
 from synod._stream import Link, Page, Source, Stream
 from synod._watch import follow
 from synod.v1 import tables_pb2
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 
 @dataclass(frozen=True)

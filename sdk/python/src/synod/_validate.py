@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from datetime import timedelta
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 _MAX_INDEX = (1 << 64) - 1
 #: Ten years. Much longer timeouts overflow in locks and in gRPC.
@@ -53,7 +51,7 @@ def duration(name: str, value: Any, *, allow_zero: bool = False) -> timedelta | 
     return None if value is None else timedelta(seconds=seconds(name, total_seconds(value), allow_zero=allow_zero))
 
 
-def choice(name: str, value: Any, words: Mapping[T, str]) -> T | None:
+def choice[T](name: str, value: Any, words: Mapping[T, str]) -> T | None:
     """The enum value of one of the words, or None."""
     found = next((number for number, word in words.items() if word == value), None)
     if found is None and value is not None:

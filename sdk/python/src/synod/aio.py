@@ -22,7 +22,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator, Mapping, 
 from concurrent.futures import Future
 from contextlib import suppress
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec, TypeVar
+from typing import Any, BinaryIO, Concatenate, Self, Unpack
 
 from synod import _subscription, _validate
 from synod._aggregate import Aggregate, Attempts, Change, Decision, Snapshot
@@ -56,15 +56,6 @@ from synod._threads import Scope
 from synod._worker import Worker
 from synod.machine import Machine, Replica, ReplicaStatus
 from synod.v1 import log_pb2
-
-if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
-
-M = TypeVar("M", bound=Machine)
-Q = TypeVar("Q", bound=QueueSet)
-S = TypeVar("S")
-T = TypeVar("T")
-P = ParamSpec("P")
 
 
 class _Wakeups:
@@ -105,7 +96,7 @@ def _waker() -> tuple[asyncio.Future[None], Callable[..., None]]:
     return woken, functools.partial(wakeups.wake, woken)
 
 
-class _Request(Coroutine[Any, Any, T]):
+class _Request[T](Coroutine[Any, Any, T]):
     """The wait for a request that has already started.
 
     An `async def` cannot cancel the request if its task is cancelled before its first step, because its body never runs.
@@ -141,7 +132,7 @@ class _Request(Coroutine[Any, Any, T]):
         self._coroutine.close()
 
 
-def _in_thread(connection: Connection, work: Callable[[], T], append: Future[Appended] | None = None) -> _Request[T]:
+def _in_thread[T](connection: Connection, work: Callable[[], T], append: Future[Appended] | None = None) -> _Request[T]:
     """Starts a blocking call on a worker. Cancelling the coroutine cancels the call's requests, and `append`."""
     if (failed := connection.fork_error()) is not None:
         raise failed.error()
@@ -181,7 +172,7 @@ class _LoopRuntime(Runtime):
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
-    async def call(self, work: Callable[[], T]) -> T:
+    async def call[T](self, work: Callable[[], T]) -> T:
         return await _in_thread(self._connection, work)
 
     async def wait(self, future: Future[Any], timeout: float) -> None:
@@ -217,7 +208,7 @@ class _LoopRuntime(Runtime):
         return await self.call(functools.partial(reader.load, first_page=page))
 
 
-class _Wrapper(Generic[S]):
+class _Wrapper[S]:
     """The asyncio form of a blocking object."""
 
     def __init__(self, blocking: S, connection: Connection) -> None:
@@ -225,7 +216,9 @@ class _Wrapper(Generic[S]):
         self._connection = connection
 
 
-def _awaited(method: Callable[Concatenate[S, P], T]) -> Callable[Concatenate[_Wrapper[S], P], Coroutine[Any, Any, T]]:
+def _awaited[S, **P, T](
+    method: Callable[Concatenate[S, P], T],
+) -> Callable[Concatenate[_Wrapper[S], P], Coroutine[Any, Any, T]]:
     @functools.wraps(method)
     async def call(self: _Wrapper[S], /, *args: P.args, **options: P.kwargs) -> T:
         return await _in_thread(self._connection, functools.partial(method, self._blocking, *args, **options))
@@ -263,7 +256,7 @@ class AsyncCheckpoints(_Wrapper[Checkpoints]):
     list = _awaited(Checkpoints.list)
 
 
-class AsyncStream(Generic[T]):
+class AsyncStream[T]:
     """See `synod.Stream`. Cancelling a wait, as `asyncio.wait_for` does, loses nothing and leaves the stream open."""
 
     def __init__(self, stream: Stream[T]) -> None:
@@ -342,13 +335,13 @@ class AsyncEventStream(_Wrapper[EventStream]):
 
     load = _awaited(EventStream.load)
 
-    async def fold(
+    async def fold[S](
         self, aggregate: Aggregate[S], snapshot: Snapshot[S] | None = None, *, timeout: float | None = None
     ) -> Snapshot[S]:
         """See `synod.EventStream.fold`. `evolve` runs on a thread."""
         return await _in_thread(self._connection, lambda: self._blocking.fold(aggregate, snapshot, timeout=timeout))
 
-    async def decide(
+    async def decide[S](
         self,
         aggregate: Aggregate[S],
         decide: Callable[[S], Sequence[Payload] | Change],
@@ -385,7 +378,7 @@ class AsyncEventStream(_Wrapper[EventStream]):
         return await self._client.subscribe(start, query=self.query, **options)
 
 
-class AsyncQueueSet(_Wrapper[Q]):
+class AsyncQueueSet[Q: QueueSet](_Wrapper[Q]):
     """See `synod.QueueSet`."""
 
     async def claim(self, max: int = 1, *, wait: float = 0, timeout: float | None = None) -> Sequence[Job]:
@@ -544,7 +537,7 @@ class AsyncLock(_Wrapper[Lock]):
         held = await self._acquire(lambda: self._blocking.try_acquire(wait=wait, value=value, ttl=ttl, timeout=timeout))
         return None if held is None else AsyncHeldLock(held)
 
-    async def _acquire(self, acquire: Callable[[], T]) -> T:
+    async def _acquire[T](self, acquire: Callable[[], T]) -> T:
         acquired: Future[T] = Future()
 
         def release(_: object) -> None:
@@ -610,7 +603,7 @@ class AsyncClient(_Wrapper[Client]):
         self.consumers = AsyncConsumers(client.consumers, self._connection)
         self.checkpoints = AsyncCheckpoints(client.checkpoints, self._connection)
 
-    async def __aenter__(self) -> AsyncClient:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -757,7 +750,7 @@ class AsyncClient(_Wrapper[Client]):
     status = _awaited(Client.status)
 
 
-class AsyncReplica(_Wrapper[Replica[M]]):
+class AsyncReplica[M: Machine](_Wrapper[Replica[M]]):
     """See `synod.machine.Replica`. The machine's methods and queries are synchronous, and run on threads."""
 
     @staticmethod
@@ -803,7 +796,7 @@ class AsyncReplica(_Wrapper[Replica[M]]):
         append, result = self._blocking._proposals.begin(command, options)
         return _in_thread(self._connection, result, append)
 
-    async def query(self, read: Callable[[M], T], *, local: bool = False, timeout: float | None = None) -> T:
+    async def query[T](self, read: Callable[[M], T], *, local: bool = False, timeout: float | None = None) -> T:
         """See `Replica.query`."""
         return await _in_thread(self._connection, lambda: self._blocking.query(read, local=local, timeout=timeout))
 

@@ -20,7 +20,7 @@ import socket
 import time
 from collections.abc import Callable, Collection, Sequence
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import Any, Unpack
 
 from synod import _validate
 from synod._append_request import AppendOptions, Payload
@@ -45,9 +45,6 @@ from synod._replica_state import ReplicaState, ReplicaStatus
 from synod._stream import deadline_of, time_left
 from synod.v1 import machines_pb2
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
 __all__ = [
     "AlreadyAppliedError",
     "InvalidEntryError",
@@ -62,11 +59,8 @@ __all__ = [
 #: The most bytes of a release.
 _MAX_RELEASE = 64
 
-M = TypeVar("M", bound=Machine)
-T = TypeVar("T")
 
-
-class Replica(Generic[M]):
+class Replica[M: Machine]:
     """A machine that follows the log. The member tells it what to restore, apply, compare and save.
 
     The constructor restores the newest checkpoint that the machine can read, and returns without waiting for the entries
@@ -201,7 +195,7 @@ class Replica(Generic[M]):
         a replica that has stopped appends nothing."""
         return self._proposals.begin(command, options).result()
 
-    def query(self, read: Callable[[M], T], *, local: bool = False, timeout: float | None = None) -> T:
+    def query[T](self, read: Callable[[M], T], *, local: bool = False, timeout: float | None = None) -> T:
         """Returns `read(machine)`. It sees every command that was acknowledged before, at any replica; with `local`, what
         this replica has applied. `read` must not change the machine, and must copy what it returns."""
         if not callable(read) or inspect.iscoroutinefunction(read):

@@ -25,7 +25,7 @@ import time
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from synod import _validate
 from synod._client import Client
@@ -79,7 +79,7 @@ class Cluster:
             if not output.readline():
                 raise RuntimeError(f"synod dev has ended with code {self._process.wait()}: see its standard error")
 
-    def __enter__(self) -> Cluster:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -192,5 +192,5 @@ class Cluster:
                 return False
             with self.client(member) as log:
                 return log.status(timeout=1).role == "leader"
-        except (RuntimeError, SynodError):
+        except RuntimeError, SynodError:
             return False

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 from urllib.parse import quote
 from uuid import uuid4
@@ -57,7 +57,7 @@ def decode_message(entry: dict[str, Any]) -> RawMessage | None:
     try:
         message: RawMessage = json.loads(entry["text"])
         return message if "routing_key" in message["properties"]["delivery_info"] else None
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
 
 
@@ -65,11 +65,11 @@ def due_time(message: RawMessage) -> datetime | None:
     """A future ETA. One without a time zone is in UTC, as it is for the worker."""
     try:
         eta = datetime.fromisoformat(message["headers"]["eta"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
     if eta.tzinfo is None:
-        eta = eta.replace(tzinfo=timezone.utc)
-    return eta.astimezone(timezone.utc) if eta > datetime.now(timezone.utc) else None
+        eta = eta.replace(tzinfo=UTC)
+    return eta.astimezone(UTC) if eta > datetime.now(UTC) else None
 
 
 class Broker:

@@ -54,7 +54,7 @@ def decode_problem(body: bytes) -> SynodError:
         problem = json.loads(body)
         resource = Resource.__members__.get(problem.get("resource"), Resource.UNSPECIFIED)
         return SynodError(Reason(problem["reason"]), problem["detail"], resource=resource)
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         return SynodError(Reason.TRANSPORT, f"unexpected response: {body[:200]!r}")
 
 

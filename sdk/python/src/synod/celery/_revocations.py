@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Collection, Iterator
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from hashlib import sha256
 from typing import Any
 
@@ -147,7 +147,7 @@ def _withdraw(broker: Broker, queue: str, job: dict[str, Any], message: RawMessa
 def _is_far_from_due(job: dict[str, Any], message: RawMessage) -> bool:
     """A task that a worker could claim before it is replaced would run twice."""
     due = due_time(message)
-    return job["state"] == "scheduled" and due is not None and due - datetime.now(timezone.utc) > _MIN_DELAY
+    return job["state"] == "scheduled" and due is not None and due - datetime.now(UTC) > _MIN_DELAY
 
 
 def _expire_successors(message: RawMessage, ids: Collection[str]) -> bool:

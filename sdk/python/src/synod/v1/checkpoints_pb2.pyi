@@ -101,7 +101,7 @@ class ListCheckpointsRequest(_message.Message):
     consistency: _log_pb2.Consistency
     name: str
     all: bool
-    def __init__(self, consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ..., name: _Optional[str] = ..., all: bool = ...) -> None: ...
+    def __init__(self, consistency: _Optional[_Union[_log_pb2.Consistency, _Mapping]] = ..., name: _Optional[str] = ..., all: _Optional[bool] = ...) -> None: ...
 
 class ListedCheckpoint(_message.Message):
     __slots__ = ("checkpoint", "here", "name", "valid_through")
@@ -113,7 +113,7 @@ class ListedCheckpoint(_message.Message):
     here: bool
     name: str
     valid_through: int
-    def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., here: bool = ..., name: _Optional[str] = ..., valid_through: _Optional[int] = ...) -> None: ...
+    def __init__(self, checkpoint: _Optional[_Union[Checkpoint, _Mapping]] = ..., here: _Optional[bool] = ..., name: _Optional[str] = ..., valid_through: _Optional[int] = ...) -> None: ...
 
 class ListCheckpointsResponse(_message.Message):
     __slots__ = ("checkpoints",)

@@ -73,7 +73,7 @@ class ConfiguredMember(_message.Message):
     member: int
     name: str
     voter: bool
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., voter: bool = ...) -> None: ...
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., voter: _Optional[bool] = ...) -> None: ...
 
 class Configuration(_message.Message):
     __slots__ = ("version", "slot", "effective_from", "members", "operation_id")
@@ -113,7 +113,7 @@ class PeerStatus(_message.Message):
     lag_entries: int
     lag: _duration_pb2.Duration
     gave_up_leadership: bool
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., connected: bool = ..., durable_through: _Optional[int] = ..., silent_ms: _Optional[int] = ..., caught_up: bool = ..., round_trip: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lag_entries: _Optional[int] = ..., lag: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., gave_up_leadership: bool = ...) -> None: ...
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., connected: _Optional[bool] = ..., durable_through: _Optional[int] = ..., silent_ms: _Optional[int] = ..., caught_up: _Optional[bool] = ..., round_trip: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., lag_entries: _Optional[int] = ..., lag: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., gave_up_leadership: _Optional[bool] = ...) -> None: ...
 
 class RemovedMember(_message.Message):
     __slots__ = ("member", "name", "version", "retired")
@@ -125,7 +125,7 @@ class RemovedMember(_message.Message):
     name: str
     version: int
     retired: bool
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., version: _Optional[int] = ..., retired: bool = ...) -> None: ...
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., version: _Optional[int] = ..., retired: _Optional[bool] = ...) -> None: ...
 
 class StatusRequest(_message.Message):
     __slots__ = ()
@@ -201,7 +201,7 @@ class StatusResponse(_message.Message):
     unreachable_leader: int
     behind: bool
     retention_rules: _containers.RepeatedCompositeFieldContainer[RetentionRule]
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: bool = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ..., unreachable_leader: _Optional[int] = ..., behind: bool = ..., retention_rules: _Optional[_Iterable[_Union[RetentionRule, _Mapping]]] = ...) -> None: ...
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: _Optional[bool] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: _Optional[bool] = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: _Optional[bool] = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: _Optional[bool] = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ..., unreachable_leader: _Optional[int] = ..., behind: _Optional[bool] = ..., retention_rules: _Optional[_Iterable[_Union[RetentionRule, _Mapping]]] = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
     __slots__ = ("files", "bytes", "sealed_through", "compacted_through", "removed_through", "policy", "grace_left_ms", "purge", "missing_files", "tiering", "streams_exceed_retention")
@@ -227,7 +227,7 @@ class HistoryStatus(_message.Message):
     missing_files: _containers.RepeatedCompositeFieldContainer[MissingFile]
     tiering: TieringStatus
     streams_exceed_retention: bool
-    def __init__(self, files: _Optional[int] = ..., bytes: _Optional[int] = ..., sealed_through: _Optional[int] = ..., compacted_through: _Optional[int] = ..., removed_through: _Optional[int] = ..., policy: _Optional[_Union[RetentionPolicy, _Mapping]] = ..., grace_left_ms: _Optional[int] = ..., purge: _Optional[_Union[PurgeStatus, _Mapping]] = ..., missing_files: _Optional[_Iterable[_Union[MissingFile, _Mapping]]] = ..., tiering: _Optional[_Union[TieringStatus, _Mapping]] = ..., streams_exceed_retention: bool = ...) -> None: ...
+    def __init__(self, files: _Optional[int] = ..., bytes: _Optional[int] = ..., sealed_through: _Optional[int] = ..., compacted_through: _Optional[int] = ..., removed_through: _Optional[int] = ..., policy: _Optional[_Union[RetentionPolicy, _Mapping]] = ..., grace_left_ms: _Optional[int] = ..., purge: _Optional[_Union[PurgeStatus, _Mapping]] = ..., missing_files: _Optional[_Iterable[_Union[MissingFile, _Mapping]]] = ..., tiering: _Optional[_Union[TieringStatus, _Mapping]] = ..., streams_exceed_retention: _Optional[bool] = ...) -> None: ...
 
 class TieringStatus(_message.Message):
     __slots__ = ("enabled", "local_bytes_limit", "local_files", "local_bytes", "remote_files", "remote_bytes", "unverified_bytes", "recalling", "depends_on_archive", "damaged_files", "table_bytes", "evicted_bytes")
@@ -255,7 +255,7 @@ class TieringStatus(_message.Message):
     damaged_files: _containers.RepeatedCompositeFieldContainer[MissingFile]
     table_bytes: int
     evicted_bytes: int
-    def __init__(self, enabled: bool = ..., local_bytes_limit: _Optional[int] = ..., local_files: _Optional[int] = ..., local_bytes: _Optional[int] = ..., remote_files: _Optional[int] = ..., remote_bytes: _Optional[int] = ..., unverified_bytes: _Optional[int] = ..., recalling: bool = ..., depends_on_archive: bool = ..., damaged_files: _Optional[_Iterable[_Union[MissingFile, _Mapping]]] = ..., table_bytes: _Optional[int] = ..., evicted_bytes: _Optional[int] = ...) -> None: ...
+    def __init__(self, enabled: _Optional[bool] = ..., local_bytes_limit: _Optional[int] = ..., local_files: _Optional[int] = ..., local_bytes: _Optional[int] = ..., remote_files: _Optional[int] = ..., remote_bytes: _Optional[int] = ..., unverified_bytes: _Optional[int] = ..., recalling: _Optional[bool] = ..., depends_on_archive: _Optional[bool] = ..., damaged_files: _Optional[_Iterable[_Union[MissingFile, _Mapping]]] = ..., table_bytes: _Optional[int] = ..., evicted_bytes: _Optional[int] = ...) -> None: ...
 
 class MissingFile(_message.Message):
     __slots__ = ("name", "first_index", "last_index")
@@ -281,7 +281,7 @@ class PurgeStatus(_message.Message):
     overdue: bool
     archive_purged_through: int
     copies: _containers.RepeatedCompositeFieldContainer[CopyStatus]
-    def __init__(self, deleted_through: _Optional[int] = ..., purged_through: _Optional[int] = ..., waits_for: _Optional[_Iterable[str]] = ..., overdue: bool = ..., archive_purged_through: _Optional[int] = ..., copies: _Optional[_Iterable[_Union[CopyStatus, _Mapping]]] = ...) -> None: ...
+    def __init__(self, deleted_through: _Optional[int] = ..., purged_through: _Optional[int] = ..., waits_for: _Optional[_Iterable[str]] = ..., overdue: _Optional[bool] = ..., archive_purged_through: _Optional[int] = ..., copies: _Optional[_Iterable[_Union[CopyStatus, _Mapping]]] = ...) -> None: ...
 
 class CopyStatus(_message.Message):
     __slots__ = ("kind", "name", "clean_through", "unknown", "waits_for", "due_in_ms")
@@ -297,7 +297,7 @@ class CopyStatus(_message.Message):
     unknown: bool
     waits_for: str
     due_in_ms: int
-    def __init__(self, kind: _Optional[str] = ..., name: _Optional[str] = ..., clean_through: _Optional[int] = ..., unknown: bool = ..., waits_for: _Optional[str] = ..., due_in_ms: _Optional[int] = ...) -> None: ...
+    def __init__(self, kind: _Optional[str] = ..., name: _Optional[str] = ..., clean_through: _Optional[int] = ..., unknown: _Optional[bool] = ..., waits_for: _Optional[str] = ..., due_in_ms: _Optional[int] = ...) -> None: ...
 
 class RetentionPolicy(_message.Message):
     __slots__ = ("rules", "grace_period_ms", "purge_within_ms")
@@ -325,7 +325,7 @@ class RetentionRule(_message.Message):
     keep_last: int
     forever: bool
     truncate: bool
-    def __init__(self, types: _Optional[_Iterable[str]] = ..., category: _Optional[str] = ..., max_age_ms: _Optional[int] = ..., max_idle_ms: _Optional[int] = ..., keep_last: _Optional[int] = ..., forever: bool = ..., truncate: bool = ...) -> None: ...
+    def __init__(self, types: _Optional[_Iterable[str]] = ..., category: _Optional[str] = ..., max_age_ms: _Optional[int] = ..., max_idle_ms: _Optional[int] = ..., keep_last: _Optional[int] = ..., forever: _Optional[bool] = ..., truncate: _Optional[bool] = ...) -> None: ...
 
 class Disk(_message.Message):
     __slots__ = ("free_bytes", "reserve_bytes", "space_level", "total_bytes", "stalled")
@@ -339,7 +339,7 @@ class Disk(_message.Message):
     space_level: SpaceLevel
     total_bytes: int
     stalled: bool
-    def __init__(self, free_bytes: _Optional[int] = ..., reserve_bytes: _Optional[int] = ..., space_level: _Optional[_Union[SpaceLevel, str]] = ..., total_bytes: _Optional[int] = ..., stalled: bool = ...) -> None: ...
+    def __init__(self, free_bytes: _Optional[int] = ..., reserve_bytes: _Optional[int] = ..., space_level: _Optional[_Union[SpaceLevel, str]] = ..., total_bytes: _Optional[int] = ..., stalled: _Optional[bool] = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ()
@@ -393,7 +393,7 @@ class Reads(_message.Message):
     CLOCK_DRIFT_PERCENT_FIELD_NUMBER: _ClassVar[int]
     leases: bool
     clock_drift_percent: int
-    def __init__(self, leases: bool = ..., clock_drift_percent: _Optional[int] = ...) -> None: ...
+    def __init__(self, leases: _Optional[bool] = ..., clock_drift_percent: _Optional[int] = ...) -> None: ...
 
 class Limits(_message.Message):
     __slots__ = ("entry_bytes", "request_bytes", "session_rows", "session_idle_ms")
@@ -435,7 +435,7 @@ class WatchRoleResponse(_message.Message):
     fencing_epoch: int
     leader: int
     remote: bool
-    def __init__(self, role: _Optional[_Union[Role, str]] = ..., leads: bool = ..., fencing_epoch: _Optional[int] = ..., leader: _Optional[int] = ..., remote: bool = ...) -> None: ...
+    def __init__(self, role: _Optional[_Union[Role, str]] = ..., leads: _Optional[bool] = ..., fencing_epoch: _Optional[int] = ..., leader: _Optional[int] = ..., remote: _Optional[bool] = ...) -> None: ...
 
 class ServerInfoRequest(_message.Message):
     __slots__ = ()

@@ -28,7 +28,7 @@ class RegisterConsumerResponse(_message.Message):
     created: bool
     index: int
     lag: int
-    def __init__(self, created: bool = ..., index: _Optional[int] = ..., lag: _Optional[int] = ...) -> None: ...
+    def __init__(self, created: _Optional[bool] = ..., index: _Optional[int] = ..., lag: _Optional[int] = ...) -> None: ...
 
 class AdvanceConsumerRequest(_message.Message):
     __slots__ = ("name", "index")

@@ -42,7 +42,7 @@ class AcquireLockRequest(_message.Message):
     ttl: _duration_pb2.Duration
     wait: _duration_pb2.Duration
     keep_waiting: bool
-    def __init__(self, name: _Optional[str] = ..., holder: _Optional[str] = ..., value: _Optional[bytes] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., keep_waiting: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., holder: _Optional[str] = ..., value: _Optional[bytes] = ..., ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., keep_waiting: _Optional[bool] = ...) -> None: ...
 
 class AcquireLockResponse(_message.Message):
     __slots__ = ("acquired", "lock", "waited", "held_by")
@@ -54,7 +54,7 @@ class AcquireLockResponse(_message.Message):
     lock: Lock
     waited: _duration_pb2.Duration
     held_by: Lock
-    def __init__(self, acquired: bool = ..., lock: _Optional[_Union[Lock, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., held_by: _Optional[_Union[Lock, _Mapping]] = ...) -> None: ...
+    def __init__(self, acquired: _Optional[bool] = ..., lock: _Optional[_Union[Lock, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., held_by: _Optional[_Union[Lock, _Mapping]] = ...) -> None: ...
 
 class RenewLockRequest(_message.Message):
     __slots__ = ("name", "token", "ttl", "value")
@@ -88,7 +88,7 @@ class ReleaseLockResponse(_message.Message):
     __slots__ = ("released",)
     RELEASED_FIELD_NUMBER: _ClassVar[int]
     released: bool
-    def __init__(self, released: bool = ...) -> None: ...
+    def __init__(self, released: _Optional[bool] = ...) -> None: ...
 
 class GetLockRequest(_message.Message):
     __slots__ = ("name", "consistency")
@@ -146,7 +146,7 @@ class LockChange(_message.Message):
     ENDED_FIELD_NUMBER: _ClassVar[int]
     lock: Lock
     ended: bool
-    def __init__(self, lock: _Optional[_Union[Lock, _Mapping]] = ..., ended: bool = ...) -> None: ...
+    def __init__(self, lock: _Optional[_Union[Lock, _Mapping]] = ..., ended: _Optional[bool] = ...) -> None: ...
 
 class WatchLocksResponse(_message.Message):
     __slots__ = ("restart", "changes", "complete")
@@ -156,4 +156,4 @@ class WatchLocksResponse(_message.Message):
     restart: bool
     changes: _containers.RepeatedCompositeFieldContainer[LockChange]
     complete: bool
-    def __init__(self, restart: bool = ..., changes: _Optional[_Iterable[_Union[LockChange, _Mapping]]] = ..., complete: bool = ...) -> None: ...
+    def __init__(self, restart: _Optional[bool] = ..., changes: _Optional[_Iterable[_Union[LockChange, _Mapping]]] = ..., complete: _Optional[bool] = ...) -> None: ...

@@ -143,7 +143,7 @@ class Condition(_message.Message):
     position: str
     after: int
     retained_only: bool
-    def __init__(self, stream: _Optional[str] = ..., version: _Optional[int] = ..., fail_if: _Optional[_Union[Query, _Mapping]] = ..., position: _Optional[str] = ..., after: _Optional[int] = ..., retained_only: bool = ...) -> None: ...
+    def __init__(self, stream: _Optional[str] = ..., version: _Optional[int] = ..., fail_if: _Optional[_Union[Query, _Mapping]] = ..., position: _Optional[str] = ..., after: _Optional[int] = ..., retained_only: _Optional[bool] = ...) -> None: ...
 
 class Acknowledgement(_message.Message):
     __slots__ = ("queue", "receipts", "keep_leases")
@@ -153,7 +153,7 @@ class Acknowledgement(_message.Message):
     queue: str
     receipts: _containers.RepeatedScalarFieldContainer[str]
     keep_leases: bool
-    def __init__(self, queue: _Optional[str] = ..., receipts: _Optional[_Iterable[str]] = ..., keep_leases: bool = ...) -> None: ...
+    def __init__(self, queue: _Optional[str] = ..., receipts: _Optional[_Iterable[str]] = ..., keep_leases: _Optional[bool] = ...) -> None: ...
 
 class Cancellation(_message.Message):
     __slots__ = ("queue", "indexes")
@@ -197,7 +197,7 @@ class AppendResponse(_message.Message):
     first_index: int
     last_index: int
     duplicate: bool
-    def __init__(self, first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., duplicate: bool = ...) -> None: ...
+    def __init__(self, first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., duplicate: _Optional[bool] = ...) -> None: ...
 
 class LookupKeyRequest(_message.Message):
     __slots__ = ("key", "stream", "consistency")
@@ -298,7 +298,7 @@ class Entry(_message.Message):
     due_time: _timestamp_pb2.Timestamp
     system: bool
     redaction_marker: bool
-    def __init__(self, index: _Optional[int] = ..., payload: _Optional[bytes] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., grant: _Optional[str] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ..., redacted: bool = ..., due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., system: bool = ..., redaction_marker: bool = ...) -> None: ...
+    def __init__(self, index: _Optional[int] = ..., payload: _Optional[bytes] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., headers: _Optional[_Mapping[str, str]] = ..., type: _Optional[str] = ..., tags: _Optional[_Iterable[str]] = ..., grant: _Optional[str] = ..., tombstone: _Optional[_Union[Tombstone, str]] = ..., redacted: _Optional[bool] = ..., due_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., system: _Optional[bool] = ..., redaction_marker: _Optional[bool] = ...) -> None: ...
 
 class ReadRequest(_message.Message):
     __slots__ = ("stream", "query", "mode", "position", "reverse", "limit", "max_bytes", "consistency", "retained_only")
@@ -321,7 +321,7 @@ class ReadRequest(_message.Message):
     max_bytes: int
     consistency: Consistency
     retained_only: bool
-    def __init__(self, stream: _Optional[str] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., mode: _Optional[_Union[ReadMode, str]] = ..., position: _Optional[str] = ..., reverse: bool = ..., limit: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., retained_only: bool = ..., **kwargs) -> None: ...
+    def __init__(self, stream: _Optional[str] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., mode: _Optional[_Union[ReadMode, str]] = ..., position: _Optional[str] = ..., reverse: _Optional[bool] = ..., limit: _Optional[int] = ..., max_bytes: _Optional[int] = ..., consistency: _Optional[_Union[Consistency, _Mapping]] = ..., retained_only: _Optional[bool] = ..., **kwargs) -> None: ...
 
 class ReadStreamRequest(_message.Message):
     __slots__ = ("request_id", "consistency", "reads", "timeout_ms")
@@ -363,7 +363,7 @@ class ReadResponse(_message.Message):
     first_index: int
     last_index: int
     through: int
-    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., more: bool = ..., position: _Optional[str] = ..., cacheable: bool = ..., next: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., through: _Optional[int] = ...) -> None: ...
+    def __init__(self, entries: _Optional[_Iterable[_Union[Entry, _Mapping]]] = ..., more: _Optional[bool] = ..., position: _Optional[str] = ..., cacheable: _Optional[bool] = ..., next: _Optional[int] = ..., first_index: _Optional[int] = ..., last_index: _Optional[int] = ..., through: _Optional[int] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
     __slots__ = ("first_retained", "now", "time", "position", "consumer", "stream", "query", "mode", "retained_only", "require_leader", "until", "tail")
@@ -392,7 +392,7 @@ class SubscribeRequest(_message.Message):
     require_leader: bool
     until: int
     tail: AtTail
-    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., position: _Optional[str] = ..., consumer: _Optional[str] = ..., stream: _Optional[str] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., mode: _Optional[_Union[ReadMode, str]] = ..., retained_only: bool = ..., require_leader: bool = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
+    def __init__(self, first_retained: _Optional[_Union[FirstRetained, _Mapping]] = ..., now: _Optional[_Union[Now, _Mapping]] = ..., time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., position: _Optional[str] = ..., consumer: _Optional[str] = ..., stream: _Optional[str] = ..., query: _Optional[_Union[Query, _Mapping]] = ..., mode: _Optional[_Union[ReadMode, str]] = ..., retained_only: _Optional[bool] = ..., require_leader: _Optional[bool] = ..., until: _Optional[int] = ..., tail: _Optional[_Union[AtTail, _Mapping]] = ..., **kwargs) -> None: ...
 
 class FirstRetained(_message.Message):
     __slots__ = ()

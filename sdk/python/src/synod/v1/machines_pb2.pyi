@@ -78,7 +78,7 @@ class FollowMachineRequest(_message.Message):
     checkpoint_interval: _duration_pb2.Duration
     has_digest: bool
     has_scratch: bool
-    def __init__(self, name: _Optional[str] = ..., replica: _Optional[int] = ..., release: _Optional[str] = ..., host: _Optional[str] = ..., query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., tombstones: _Optional[_Iterable[str]] = ..., applied: _Optional[int] = ..., stored: _Optional[_Union[StoredPosition, _Mapping]] = ..., started: bool = ..., checkpoint_every: _Optional[int] = ..., checkpoint_interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., has_digest: bool = ..., has_scratch: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., replica: _Optional[int] = ..., release: _Optional[str] = ..., host: _Optional[str] = ..., query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., tombstones: _Optional[_Iterable[str]] = ..., applied: _Optional[int] = ..., stored: _Optional[_Union[StoredPosition, _Mapping]] = ..., started: _Optional[bool] = ..., checkpoint_every: _Optional[int] = ..., checkpoint_interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., has_digest: _Optional[bool] = ..., has_scratch: _Optional[bool] = ...) -> None: ...
 
 class StoredPosition(_message.Message):
     __slots__ = ("log_id", "time")
@@ -156,7 +156,7 @@ class ReplicaStatus(_message.Message):
     needs_admission: bool
     warning: str
     ticket: bytes
-    def __init__(self, caught_up: bool = ..., cut_off: bool = ..., checkpoint: _Optional[int] = ..., needs_admission: bool = ..., warning: _Optional[str] = ..., ticket: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, caught_up: _Optional[bool] = ..., cut_off: _Optional[bool] = ..., checkpoint: _Optional[int] = ..., needs_admission: _Optional[bool] = ..., warning: _Optional[str] = ..., ticket: _Optional[bytes] = ...) -> None: ...
 
 class ReportReplicaRequest(_message.Message):
     __slots__ = ("name", "replica", "id", "fingerprint", "took", "restored_fingerprint", "checkpoint_fingerprint", "skipped", "failure", "failed_at")
@@ -186,7 +186,7 @@ class ReportReplicaResponse(_message.Message):
     __slots__ = ("continues",)
     CONTINUES_FIELD_NUMBER: _ClassVar[int]
     continues: bool
-    def __init__(self, continues: bool = ...) -> None: ...
+    def __init__(self, continues: _Optional[bool] = ...) -> None: ...
 
 class SyncReplicaRequest(_message.Message):
     __slots__ = ("name", "replica")
@@ -250,7 +250,7 @@ class MachineInfo(_message.Message):
     valid_through: int
     replicas: _containers.RepeatedCompositeFieldContainer[ReplicaInfo]
     blocked_releases: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., tombstones: _Optional[_Iterable[str]] = ..., all_tombstones: bool = ..., checkpoint: _Optional[_Union[_checkpoints_pb2.Checkpoint, _Mapping]] = ..., checkpoint_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., valid_through: _Optional[int] = ..., replicas: _Optional[_Iterable[_Union[ReplicaInfo, _Mapping]]] = ..., blocked_releases: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., tombstones: _Optional[_Iterable[str]] = ..., all_tombstones: _Optional[bool] = ..., checkpoint: _Optional[_Union[_checkpoints_pb2.Checkpoint, _Mapping]] = ..., checkpoint_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., valid_through: _Optional[int] = ..., replicas: _Optional[_Iterable[_Union[ReplicaInfo, _Mapping]]] = ..., blocked_releases: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ReplicaInfo(_message.Message):
     __slots__ = ("pod", "release", "state", "lag", "reason")
@@ -280,7 +280,7 @@ class UpdateMachineRequest(_message.Message):
     accept_release: str
     clear_stops: bool
     unregister: bool
-    def __init__(self, name: _Optional[str] = ..., query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., tombstones: _Optional[_Union[TombstoneCategories, _Mapping]] = ..., accept_release: _Optional[str] = ..., clear_stops: bool = ..., unregister: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., tombstones: _Optional[_Union[TombstoneCategories, _Mapping]] = ..., accept_release: _Optional[str] = ..., clear_stops: _Optional[bool] = ..., unregister: _Optional[bool] = ...) -> None: ...
 
 class TombstoneCategories(_message.Message):
     __slots__ = ("categories",)

@@ -87,7 +87,7 @@ class QueueConfig(_message.Message):
     dead_letter_type: str
     all_entries: bool
     dead_letter_ttl: _duration_pb2.Duration
-    def __init__(self, query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., order_by: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., max_dead_letters: _Optional[int] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_leased: _Optional[int] = ..., rate: _Optional[float] = ..., on_dead_letter: _Optional[_Union[OnDeadLetter, str]] = ..., run_redacted: bool = ..., max_per_group: _Optional[int] = ..., dead_letter_type: _Optional[str] = ..., all_entries: bool = ..., dead_letter_ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
+    def __init__(self, query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_attempts: _Optional[int] = ..., backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_backoff: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., order_by: _Optional[str] = ..., max_in_flight: _Optional[int] = ..., max_dead_letters: _Optional[int] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., max_leased: _Optional[int] = ..., rate: _Optional[float] = ..., on_dead_letter: _Optional[_Union[OnDeadLetter, str]] = ..., run_redacted: _Optional[bool] = ..., max_per_group: _Optional[int] = ..., dead_letter_type: _Optional[str] = ..., all_entries: _Optional[bool] = ..., dead_letter_ttl: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ...) -> None: ...
 
 class CreateQueueRequest(_message.Message):
     __slots__ = ("name", "config", "after")
@@ -103,7 +103,7 @@ class CreateQueueResponse(_message.Message):
     __slots__ = ("created",)
     CREATED_FIELD_NUMBER: _ClassVar[int]
     created: bool
-    def __init__(self, created: bool = ...) -> None: ...
+    def __init__(self, created: _Optional[bool] = ...) -> None: ...
 
 class UpdateQueueRequest(_message.Message):
     __slots__ = ("name", "config", "paused", "after", "skip_expired", "update_mask")
@@ -119,7 +119,7 @@ class UpdateQueueRequest(_message.Message):
     after: int
     skip_expired: bool
     update_mask: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., paused: bool = ..., after: _Optional[int] = ..., skip_expired: bool = ..., update_mask: _Optional[_Iterable[str]] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., paused: _Optional[bool] = ..., after: _Optional[int] = ..., skip_expired: _Optional[bool] = ..., update_mask: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class UpdateQueueResponse(_message.Message):
     __slots__ = ()
@@ -143,7 +143,7 @@ class ClaimRequest(_message.Message):
     id: str
     cancel: bool
     queries: _containers.RepeatedCompositeFieldContainer[_log_pb2.Query]
-    def __init__(self, queues: _Optional[_Iterable[str]] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worker: _Optional[str] = ..., weights: _Optional[_Iterable[int]] = ..., id: _Optional[str] = ..., cancel: bool = ..., queries: _Optional[_Iterable[_Union[_log_pb2.Query, _Mapping]]] = ...) -> None: ...
+    def __init__(self, queues: _Optional[_Iterable[str]] = ..., max: _Optional[int] = ..., wait: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., worker: _Optional[str] = ..., weights: _Optional[_Iterable[int]] = ..., id: _Optional[str] = ..., cancel: _Optional[bool] = ..., queries: _Optional[_Iterable[_Union[_log_pb2.Query, _Mapping]]] = ...) -> None: ...
 
 class ClaimResponse(_message.Message):
     __slots__ = ("jobs", "lease", "waited", "timeout", "queue", "id_used")
@@ -159,7 +159,7 @@ class ClaimResponse(_message.Message):
     timeout: _duration_pb2.Duration
     queue: str
     id_used: bool
-    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., queue: _Optional[str] = ..., id_used: bool = ...) -> None: ...
+    def __init__(self, jobs: _Optional[_Iterable[_Union[Job, _Mapping]]] = ..., lease: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., waited: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., timeout: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., queue: _Optional[str] = ..., id_used: _Optional[bool] = ...) -> None: ...
 
 class Job(_message.Message):
     __slots__ = ("entry", "attempt", "receipt", "stream_ended")
@@ -171,7 +171,7 @@ class Job(_message.Message):
     attempt: int
     receipt: str
     stream_ended: bool
-    def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., attempt: _Optional[int] = ..., receipt: _Optional[str] = ..., stream_ended: bool = ...) -> None: ...
+    def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., attempt: _Optional[int] = ..., receipt: _Optional[str] = ..., stream_ended: _Optional[bool] = ...) -> None: ...
 
 class SettleRequest(_message.Message):
     __slots__ = ("queue", "receipts", "ack", "fail", "extend", "dead_letter", "release")
@@ -292,7 +292,7 @@ class Queue(_message.Message):
     expired_dead_letters: int
     undeclared_jobs: int
     undeclared_type: str
-    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: bool = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ..., retrying: _Optional[int] = ..., estimated: bool = ..., outcomes_from: _Optional[int] = ..., records: _Optional[int] = ..., record_limit: _Optional[int] = ..., expired_dead_letters: _Optional[int] = ..., undeclared_jobs: _Optional[int] = ..., undeclared_type: _Optional[str] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., config: _Optional[_Union[QueueConfig, _Mapping]] = ..., backlog: _Optional[int] = ..., leased: _Optional[int] = ..., dead_letters: _Optional[int] = ..., acknowledged: _Optional[int] = ..., scanned: _Optional[int] = ..., oldest_index: _Optional[int] = ..., oldest_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., stalled: _Optional[str] = ..., paused: _Optional[bool] = ..., scheduled: _Optional[int] = ..., cancelled: _Optional[int] = ..., retrying: _Optional[int] = ..., estimated: _Optional[bool] = ..., outcomes_from: _Optional[int] = ..., records: _Optional[int] = ..., record_limit: _Optional[int] = ..., expired_dead_letters: _Optional[int] = ..., undeclared_jobs: _Optional[int] = ..., undeclared_type: _Optional[str] = ...) -> None: ...
 
 class DeleteQueueRequest(_message.Message):
     __slots__ = ("name", "if_empty")
@@ -300,7 +300,7 @@ class DeleteQueueRequest(_message.Message):
     IF_EMPTY_FIELD_NUMBER: _ClassVar[int]
     name: str
     if_empty: bool
-    def __init__(self, name: _Optional[str] = ..., if_empty: bool = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., if_empty: _Optional[bool] = ...) -> None: ...
 
 class DeleteQueueResponse(_message.Message):
     __slots__ = ()
@@ -374,7 +374,7 @@ class CancelJobsRequest(_message.Message):
     queue: str
     indexes: _containers.RepeatedScalarFieldContainer[int]
     all_dead: bool
-    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all_dead: bool = ...) -> None: ...
+    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all_dead: _Optional[bool] = ...) -> None: ...
 
 class CancelJobsResponse(_message.Message):
     __slots__ = ("count",)
@@ -390,7 +390,7 @@ class RetryJobsRequest(_message.Message):
     queue: str
     indexes: _containers.RepeatedScalarFieldContainer[int]
     all_dead: bool
-    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all_dead: bool = ...) -> None: ...
+    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all_dead: _Optional[bool] = ...) -> None: ...
 
 class RetryJobsResponse(_message.Message):
     __slots__ = ("count",)

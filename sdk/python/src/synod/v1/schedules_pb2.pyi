@@ -64,7 +64,7 @@ class PutScheduleResponse(_message.Message):
     NEXT_TIME_FIELD_NUMBER: _ClassVar[int]
     created: bool
     next_time: _timestamp_pb2.Timestamp
-    def __init__(self, created: bool = ..., next_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    def __init__(self, created: _Optional[bool] = ..., next_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
 
 class GetScheduleRequest(_message.Message):
     __slots__ = ("name", "consistency")
