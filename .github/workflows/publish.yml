@@ -38,7 +38,7 @@ jobs:
     steps:
       - uses: actions/setup-node@v7
         with:
-          node-version: '24' # trusted publishing needs npm 11.5.1, and older versions of Node come with npm 10
+          node-version: '26' # trusted publishing needs npm 11.5.1 or later
       - run: gh release download "$GITHUB_REF_NAME" --pattern 'synod-client-*.tgz'
       - run: npm publish --access public ./synod-client-*.tgz
 

@@ -1,5 +1,5 @@
 # A worker with the SDK, whose package is in this folder (README.md).
-FROM node:24-slim
+FROM node:26-slim
 WORKDIR /app
 COPY package.json tsconfig.json synod-client.tgz ./
 COPY src src

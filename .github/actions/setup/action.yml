@@ -15,18 +15,18 @@ runs:
       run: rustup toolchain install
     - uses: actions/setup-go@v7
       with:
-        go-version: '1.26'
+        go-version: '1.27'
         cache: false
     - uses: actions/setup-python@v7
       with:
-        python-version: '3.11'
+        python-version: '3.15'
     - uses: actions/setup-node@v7
       with:
-        node-version: '20' # the oldest that the TypeScript SDK supports
+        node-version: '26'
     - uses: actions/setup-java@v6
       with:
         distribution: temurin
-        java-version: '17'
+        java-version: '25'
     - uses: mamba-org/setup-micromamba@v3
       with:
         init-shell: none

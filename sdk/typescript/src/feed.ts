@@ -99,7 +99,7 @@ export class FeedBuffer<T> {
     const { timeout = Infinity, signal } = validate.options(options, NEXT_OPTIONS);
     if (this.#isReading) throw new TypeError(CONCURRENT_NEXT);
     const deadline = timeout === Infinity ? Infinity : now() + timeout;
-    for (let isExpired = false; ; ) {
+    for (let isExpired = false; ;) {
       // A value leaves the buffer only in the step that resolves the promise, so an abort cannot lose it.
       signal?.throwIfAborted();
       const result = this.#poll(isExpired);

@@ -79,7 +79,7 @@ export class StateReader {
     const consistency = channel.context.encodeConsistency(this.#options.consistency);
     let request: wire.ReadRequest = { from: this.#start, query: this.#query, mode: readMode("STATE"), position, consistency };
     const entries: Entry[] = [];
-    for (let due = this.#start; ; ) {
+    for (let due = this.#start; ;) {
       const page = await this.#batcher.page(request, this.#options).catch(resetOf);
       if (typeof page === "string") return page;
       channel.context.observeIndex(toNumber(page.lastIndex));
@@ -144,7 +144,7 @@ export async function startOfLast(
 ): Promise<number | undefined> {
   for (let attempt = 0; attempt < MAX_ATTEMPTS; attempt++) {
     let oldest: number | undefined;
-    for (let request = first, limit = count; ; ) {
+    for (let request = first, limit = count; ;) {
       let page: wire.ReadResponse;
       try {
         page = await channel.request("Log/Read", { ...request, reverse: true, limit }, options);

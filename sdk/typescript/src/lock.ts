@@ -97,7 +97,7 @@ export class HeldLock implements AsyncDisposable {
   /** Rejects when the lock is released, lost or about to expire. The TTL began no earlier than `first`. */
   async #renew(lost: AbortController, first: number): Promise<never> {
     const [ttl, signals] = [this.#ttl, [lost.signal, this.#channel.context.closed]];
-    for (let start = first; ; ) {
+    for (let start = first; ;) {
       // The deadlines of gRPC follow the wall clock, so they cannot replace this timer.
       const expiry = timer(start + ttl * USABLE_TTL - now(), () => this.#lose(lost, "could not be renewed in time"));
       try {

@@ -279,7 +279,7 @@ async function* merge(buffer: FeedBuffer<Message>): AsyncGenerator<Message> {
     const merged: Message | undefined = pending ?? (await buffer.next({})).value;
     if (!merged) return;
     pending = undefined;
-    for (const deadline = now() + LINGER; merged.entries.length < BATCH_ENTRIES; ) {
+    for (const deadline = now() + LINGER; merged.entries.length < BATCH_ENTRIES;) {
       // The buffer repeats any error but the timeout at the next call.
       const message = (await buffer.next({ timeout: Math.max(0, deadline - now()) }).catch(() => undefined))?.value;
       // A message may redact entries of this batch, which must be stored first.

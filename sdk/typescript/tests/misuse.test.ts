@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { Client, type Entry, NotAppendedError, OutcomeUnknownError, type Subscription, SynodError } from "@synod/client";
 import { Replica, ResultUnknownError, type StateMachine } from "@synod/client/machine";
 import { type Cluster, startCluster } from "@synod/client/testing";
-import fc from "fast-check";
+import * as fc from "fast-check";
 import { texts, unchecked } from "./support.js";
 
 const { SYNOD_MISUSE_RUNS: RUNS, SYNOD_MISUSE_SEED: SEED } = process.env;

@@ -134,7 +134,7 @@ export class Session {
 
   /** The position of the first slot to send again. A cancelled job becomes a filler, or releases its number. */
   #nextQueued(): number | undefined {
-    for (let position = Math.max(0, this.#sendFrom - this.#first); ; ) {
+    for (let position = Math.max(0, this.#sendFrom - this.#first); ;) {
       const slot = this.#slots.at(position);
       if (!slot) return undefined;
       if (slot.stage !== "queued") {

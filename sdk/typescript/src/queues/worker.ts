@@ -162,7 +162,7 @@ export class Worker {
   /** Extends the lease until the attempt times out or the lease is lost or about to expire, and returns how to settle the job then. */
   async #keepLease(job: Job, first: number, done: AbortSignal): Promise<SettleRequest | undefined> {
     const end = first + job.timeout - Math.min(job.lease, job.timeout) * (1 - USABLE_LEASE);
-    for (let leasedAt: number | undefined = first; leasedAt !== undefined; ) {
+    for (let leasedAt: number | undefined = first; leasedAt !== undefined;) {
       const due = leasedAt + job.lease / 3;
       await sleep(Math.min(due, end) - now(), [done]);
       if (Math.max(due, now()) >= end) return TIMED_OUT;

@@ -25,7 +25,7 @@ function isStream(value: unknown): value is SnapshotStream {
 
 /** The UTF-8 of a string, in slices that each have whole code points. */
 function* encodeInSlices(text: string, name: string): Generator<Uint8Array> {
-  for (let start = 0; start < text.length; ) {
+  for (let start = 0; start < text.length;) {
     let end = start + SLICE_CHARACTERS;
     if ((text.codePointAt(end - 1) ?? 0) > 0xffff) end += 1;
     yield validate.bytes(text.slice(start, end), name);
@@ -57,7 +57,7 @@ export class Snapshot {
     let filled = 0;
     for await (const part of this.#read()) {
       signal.throwIfAborted();
-      for (let taken = 0; taken < part.length; ) {
+      for (let taken = 0; taken < part.length;) {
         const piece = part.subarray(taken, taken + CHUNK_BYTES - filled);
         chunk.set(piece, filled);
         taken += piece.length;

@@ -42,7 +42,7 @@ fn java(jars: &Path, profile: &Profile) -> Command {
 }
 
 pub(super) fn version(jars: &Path) -> anyhow::Result<String> {
-    let jvm = java(jars, &Profile::Local).arg("--version").output().context("install Java 17 or newer")?;
+    let jvm = java(jars, &Profile::Local).arg("--version").output().context("install Java 25 or newer")?;
     let jvm = String::from_utf8(jvm.stdout)?;
     let version_of = |jar: fs::DirEntry| {
         Some(jar.file_name().to_str()?.strip_prefix("kafka-clients-")?.strip_suffix(".jar")?.to_owned())
