@@ -11,6 +11,8 @@ use synod_storage::{Files, RandomAccessFile};
 
 /// What Linux returns if a disk cannot read a sector: `EIO`.
 const INPUT_OUTPUT_ERROR: i32 = 5;
+/// On a full disk, a segment that exists can grow to this length. That stands for the reserve of a real member.
+const FULL_SEGMENT_BYTES: u64 = 1 << 20;
 
 /// An operation on the disk. Files keep their number; their names depend on the directory.
 #[derive(Clone, Debug)]
@@ -69,6 +71,12 @@ pub struct Image {
 }
 
 impl Image {
+    fn max_length_when_full(&self, file: usize) -> u64 {
+        let length = self.files[&file].len() as u64;
+        let is_segment = self.names.iter().any(|(name, number)| *number == file && name.ends_with(".redb"));
+        if is_segment { length.max(FULL_SEGMENT_BYTES) } else { length }
+    }
+
     /// The bytes of a file, for changes.
     pub fn bytes_mut(&mut self, file: usize) -> &mut Vec<u8> {
         Arc::make_mut(self.files.entry(file).or_default())
@@ -130,7 +138,7 @@ pub struct Medium {
     pub fails_once_at: Option<usize>,
     /// A byte, by file and offset, whose sector cannot be read.
     pub unreadable: Option<(usize, usize)>,
-    /// Whether files cannot grow for lack of space.
+    /// Whether files cannot grow for lack of space, except for a small segment that exists.
     pub full: bool,
     /// Whether there is no space for any write.
     pub out_of_space: bool,
@@ -194,7 +202,7 @@ impl Disk {
         }
         if medium.full
             && let Operation::SetLength { file, length } = &operation
-            && *length > medium.image.files[file].len() as u64
+            && *length > medium.image.max_length_when_full(*file)
         {
             return Err(io::ErrorKind::StorageFull.into());
         }
