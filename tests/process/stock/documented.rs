@@ -102,8 +102,7 @@ async fn rust() {
     let source = fs::read_to_string(example).unwrap();
     assert_eq!(source.split_once("\n\n").unwrap().1, code_block("Rust", "rust"));
     let cluster = Cluster::start_formed(1).await;
-    let built = std::env::current_exe().unwrap();
-    let program = built.ancestors().nth(2).unwrap().join("examples/first_minute");
+    let program = Path::new(env!("CARGO_BIN_EXE_synod")).with_file_name("examples/first_minute");
     assert_eq!(run_successfully(&mut Command::new(&program), &cluster).await, "appended at 1\n1 hello\n");
     assert_eq!(
         run_successfully(&mut Command::new(&program), &cluster).await,

@@ -25,8 +25,7 @@ fn synod_binary() -> PathBuf {
     if let Some(path) = std::env::var_os("SYNOD") {
         return path.into();
     }
-    let test = std::env::current_exe().expect("the test's own path");
-    let program = test.ancestors().nth(2).expect("target/debug").join("synod");
+    let program = Path::new(env!("CARGO_BIN_EXE_conformance")).with_file_name("synod");
     assert!(program.exists(), "{} is missing: cargo build --package synod-cli", program.display());
     program
 }
