@@ -43,7 +43,8 @@ fn parse(profile: &str) -> Counts {
     let mut lines = profile.lines();
     while let Some(line) = lines.next() {
         if let Some(name) = line.strip_prefix("cfn=") {
-            step = phases::ALL.iter().position(|step| name.contains(&format!("::phases::{step}")));
+            // The name of a generic function has the step too, if it is given a closure of that step.
+            step = phases::ALL.iter().position(|step| name.ends_with(&format!("::phases::{step}")));
         } else if line.starts_with("calls=") {
             let cost = lines.next().unwrap().split_whitespace().nth(1).unwrap();
             if let Some(step) = step.take() {
