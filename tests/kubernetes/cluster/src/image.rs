@@ -17,6 +17,9 @@ use crate::error::{Error, IoContext, Result};
 
 use crate::run;
 
+/// Where the dynamic loader looks up the paths of libraries.
+const LOADER_CACHE: &str = "/etc/ld.so.cache";
+
 /// The content of an image.
 #[derive(Debug, Clone, Default)]
 pub struct ImageSpec {
@@ -154,7 +157,12 @@ impl ImageSpec {
                 programs.push(source.clone());
             }
         }
-        for library in shared_libraries(&programs)? {
+        let mut libraries = shared_libraries(&programs)?;
+        // Without the cache, the loader would miss a library outside its default folders, such as that of a newer compiler.
+        if !libraries.is_empty() && Path::new(LOADER_CACHE).exists() {
+            libraries.push(LOADER_CACHE.into());
+        }
+        for library in libraries {
             content.entry(normalize(&library)).or_insert(Content::File(library));
         }
         let links = self.links.iter().map(|(link, target)| (link.into(), Content::Link(target.into())));
