@@ -251,8 +251,8 @@ def test_caches_work_beside_unrelated_deletions():
 
     with Cluster(1, args=["--health-port", str(port)]) as cluster, cluster.client() as log:
         rounds(3, decide, deletes=False)
-        # The client's copies stay valid, so a command needs no load.
-        assert rounds(3, decide, deletes=True) == (0, 0)
+        # The member's copies stay valid, so each command needs one load, and none reads the log.
+        assert rounds(3, decide, deletes=True) == (150, 0)
         rounds(2, load, deletes=False)
         without, beside = (rounds(20, load, deletes=deletes)[0] for deletes in (False, True))
         print(f"cache hits in 1,000 loads: {without} without deletions, {beside} beside them")
