@@ -113,6 +113,24 @@ async fn seaweedfs_survives_the_habits_of_a_cloud() {
     survives_the_habits_of_a_cloud(start_seaweedfs(false).await).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: backup"]
+async fn flush_outlasts_a_burst_until_its_timeout() {
+    let cloud = Cloud::new(start_gofakes3().await);
+    let source = start(1, &cloud.settings()).await;
+    let member = &source.members[0];
+    cloud.habits.reject_for(Duration::from_secs(4));
+    append_numbers(&member.client(), 10).await;
+    flush(member).await;
+    let verified = run_json(&[&["admin", "backup", "verify", &cloud.url], &cloud.options()[..]].concat());
+    assert_eq!(verified["replayed_index"], 10);
+
+    cloud.habits.reject_for(Duration::from_secs(600));
+    let said =
+        run_failing(&["admin", "backup", "flush", "--timeout", "10s", "--data-dir", text(&member.data_dir)]);
+    assert!(said.contains("still retried") && said.contains("503"), "{said}");
+}
+
 /// The figure in docs/reference/backup.md comes from here.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: backup"]

@@ -205,10 +205,19 @@ impl backup_server::Backup for BackupService {
         &self,
         request: Request<wire::FlushBackupRequest>,
     ) -> RpcResult<wire::FlushBackupResponse> {
-        let flushed = tokio::time::timeout_at(split_request(request).0.deadline, self.backup.flush()).await;
-        let flushed = flushed
-            .map_err(|_| rejected(Reason::Deadline, "the upload did not finish in time; it continues"))?;
-        flushed.map_err(|error| rejected(Reason::NotActive, error))?;
+        let deadline = split_request(request).0.deadline;
+        let mut late = "the upload did not finish in time; it continues".to_owned();
+        loop {
+            match tokio::time::timeout_at(deadline, self.backup.flush()).await {
+                Ok(Ok(())) => break,
+                // The store may be busy or restarting. The uploader pauses before its next round.
+                Ok(Err(error @ Error::Store(_))) => {
+                    late = format!("the upload fails, and is still retried: {error}")
+                }
+                Ok(Err(error)) => return Err(rejected(Reason::NotActive, error)),
+                Err(_) => return Err(rejected(Reason::Deadline, late)),
+            }
+        }
         Ok(Response::new(wire::FlushBackupResponse { backup: self.backup.status().map(backup_state) }))
     }
 
