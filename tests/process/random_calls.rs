@@ -155,10 +155,12 @@ fn valid_base(message: &str) -> Option<Vec<u8>> {
             GetRowsRequest { table: name.clone(), keys: vec![name], consistency: None }.encode_to_vec()
         }
         "CancelJobsRequest" => {
-            CancelJobsRequest { queue: name, indexes: vec![1], all_dead: false }.encode_to_vec()
+            CancelJobsRequest { queue: name, indexes: vec![1], all_dead: false, ..Default::default() }
+                .encode_to_vec()
         }
         "RetryJobsRequest" => {
-            RetryJobsRequest { queue: name, indexes: vec![1], all_dead: false }.encode_to_vec()
+            RetryJobsRequest { queue: name, indexes: vec![1], all_dead: false, ..Default::default() }
+                .encode_to_vec()
         }
         "UpdateMachineRequest" => {
             UpdateMachineRequest { name: "bank".into(), clear_stops: true, ..Default::default() }

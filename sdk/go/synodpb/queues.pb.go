@@ -1674,7 +1674,9 @@ type JobInfo struct {
 	// the other states.
 	StartTime *timestamppb.Timestamp `protobuf:"bytes,6,opt,name=start_time,json=startTime,proto3" json:"start_time,omitempty"`
 	// About when its state ends: the due time, the end of the lease or backoff, or the expiry of a dead letter. Otherwise unset.
-	NextTime      *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=next_time,json=nextTime,proto3" json:"next_time,omitempty"`
+	NextTime *timestamppb.Timestamp `protobuf:"bytes,7,opt,name=next_time,json=nextTime,proto3" json:"next_time,omitempty"`
+	// The line of `error` that names the exception; unset unless `error` has several lines.
+	ErrorSummary  *string `protobuf:"bytes,8,opt,name=error_summary,json=errorSummary,proto3,oneof" json:"error_summary,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1756,6 +1758,13 @@ func (x *JobInfo) GetNextTime() *timestamppb.Timestamp {
 		return x.NextTime
 	}
 	return nil
+}
+
+func (x *JobInfo) GetErrorSummary() string {
+	if x != nil && x.ErrorSummary != nil {
+		return *x.ErrorSummary
+	}
+	return ""
 }
 
 // A request for a page of jobs.
@@ -2023,7 +2032,64 @@ func (x *GetJobResponse) GetOutcome() JobOutcome {
 	return JobOutcome_JOB_OUTCOME_UNSPECIFIED
 }
 
-// Selects the jobs to cancel. Exactly one of `indexes` and `all_dead` is required.
+// Jobs that are changed only if they are still in the state in which the caller has seen them. The indexes are in this
+// message so that a member which cannot check the state finds no selection, and rejects the request.
+type JobsInState struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The indexes of their entries: 1 to 1,000. Those in another state are ignored.
+	Indexes []uint64 `protobuf:"varint,1,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
+	// The state. Required. Below format level 13 only DEAD can be checked, and a request that would change a job in another
+	// state fails with CONFLICT/FORMAT_LEVEL.
+	State         JobState `protobuf:"varint,2,opt,name=state,proto3,enum=synod.v1.JobState" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JobsInState) Reset() {
+	*x = JobsInState{}
+	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JobsInState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JobsInState) ProtoMessage() {}
+
+func (x *JobsInState) ProtoReflect() protoreflect.Message {
+	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JobsInState.ProtoReflect.Descriptor instead.
+func (*JobsInState) Descriptor() ([]byte, []int) {
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *JobsInState) GetIndexes() []uint64 {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+func (x *JobsInState) GetState() JobState {
+	if x != nil {
+		return x.State
+	}
+	return JobState_JOB_STATE_UNSPECIFIED
+}
+
+// Selects the jobs to cancel. Exactly one of `indexes`, `all_dead`, `in_state` and `all_dead_if_at_most` is required.
 type CancelJobsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The queue's name.
@@ -2031,14 +2097,18 @@ type CancelJobsRequest struct {
 	// The indexes of their entries: at most 1,000. Those to which the operation does not apply are ignored.
 	Indexes []uint64 `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
 	// Select all of the queue's dead letters.
-	AllDead       bool `protobuf:"varint,3,opt,name=all_dead,json=allDead,proto3" json:"all_dead,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AllDead bool `protobuf:"varint,3,opt,name=all_dead,json=allDead,proto3" json:"all_dead,omitempty"`
+	// Select those of some jobs that are in a state.
+	InState *JobsInState `protobuf:"bytes,4,opt,name=in_state,json=inState,proto3" json:"in_state,omitempty"`
+	// Select all of the queue's dead letters, but fail with CONFLICT/QUEUE and change none if there are more than this.
+	AllDeadIfAtMost *uint32 `protobuf:"varint,5,opt,name=all_dead_if_at_most,json=allDeadIfAtMost,proto3,oneof" json:"all_dead_if_at_most,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *CancelJobsRequest) Reset() {
 	*x = CancelJobsRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	mi := &file_synod_v1_queues_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2050,7 +2120,7 @@ func (x *CancelJobsRequest) String() string {
 func (*CancelJobsRequest) ProtoMessage() {}
 
 func (x *CancelJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[22]
+	mi := &file_synod_v1_queues_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2063,7 +2133,7 @@ func (x *CancelJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobsRequest.ProtoReflect.Descriptor instead.
 func (*CancelJobsRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{22}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *CancelJobsRequest) GetQueue() string {
@@ -2087,6 +2157,20 @@ func (x *CancelJobsRequest) GetAllDead() bool {
 	return false
 }
 
+func (x *CancelJobsRequest) GetInState() *JobsInState {
+	if x != nil {
+		return x.InState
+	}
+	return nil
+}
+
+func (x *CancelJobsRequest) GetAllDeadIfAtMost() uint32 {
+	if x != nil && x.AllDeadIfAtMost != nil {
+		return *x.AllDeadIfAtMost
+	}
+	return 0
+}
+
 // The jobs are cancelled.
 type CancelJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2098,7 +2182,7 @@ type CancelJobsResponse struct {
 
 func (x *CancelJobsResponse) Reset() {
 	*x = CancelJobsResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[23]
+	mi := &file_synod_v1_queues_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2110,7 +2194,7 @@ func (x *CancelJobsResponse) String() string {
 func (*CancelJobsResponse) ProtoMessage() {}
 
 func (x *CancelJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[23]
+	mi := &file_synod_v1_queues_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2123,7 +2207,7 @@ func (x *CancelJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CancelJobsResponse.ProtoReflect.Descriptor instead.
 func (*CancelJobsResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{23}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *CancelJobsResponse) GetCount() uint32 {
@@ -2133,7 +2217,7 @@ func (x *CancelJobsResponse) GetCount() uint32 {
 	return 0
 }
 
-// Selects the jobs to retry. Exactly one of `indexes` and `all_dead` is required.
+// Selects the jobs to retry. Exactly one of `indexes`, `all_dead`, `in_state` and `all_dead_if_at_most` is required.
 type RetryJobsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The queue's name.
@@ -2141,14 +2225,18 @@ type RetryJobsRequest struct {
 	// The indexes of their entries: at most 1,000. Those to which the operation does not apply are ignored.
 	Indexes []uint64 `protobuf:"varint,2,rep,packed,name=indexes,proto3" json:"indexes,omitempty"`
 	// Select all of the queue's dead letters.
-	AllDead       bool `protobuf:"varint,3,opt,name=all_dead,json=allDead,proto3" json:"all_dead,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AllDead bool `protobuf:"varint,3,opt,name=all_dead,json=allDead,proto3" json:"all_dead,omitempty"`
+	// Select those of some jobs that are in a state.
+	InState *JobsInState `protobuf:"bytes,4,opt,name=in_state,json=inState,proto3" json:"in_state,omitempty"`
+	// Select all of the queue's dead letters, but fail with CONFLICT/QUEUE and change none if there are more than this.
+	AllDeadIfAtMost *uint32 `protobuf:"varint,5,opt,name=all_dead_if_at_most,json=allDeadIfAtMost,proto3,oneof" json:"all_dead_if_at_most,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *RetryJobsRequest) Reset() {
 	*x = RetryJobsRequest{}
-	mi := &file_synod_v1_queues_proto_msgTypes[24]
+	mi := &file_synod_v1_queues_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2160,7 +2248,7 @@ func (x *RetryJobsRequest) String() string {
 func (*RetryJobsRequest) ProtoMessage() {}
 
 func (x *RetryJobsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[24]
+	mi := &file_synod_v1_queues_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2173,7 +2261,7 @@ func (x *RetryJobsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryJobsRequest.ProtoReflect.Descriptor instead.
 func (*RetryJobsRequest) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{24}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *RetryJobsRequest) GetQueue() string {
@@ -2197,6 +2285,20 @@ func (x *RetryJobsRequest) GetAllDead() bool {
 	return false
 }
 
+func (x *RetryJobsRequest) GetInState() *JobsInState {
+	if x != nil {
+		return x.InState
+	}
+	return nil
+}
+
+func (x *RetryJobsRequest) GetAllDeadIfAtMost() uint32 {
+	if x != nil && x.AllDeadIfAtMost != nil {
+		return *x.AllDeadIfAtMost
+	}
+	return 0
+}
+
 // The jobs are available.
 type RetryJobsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2208,7 +2310,7 @@ type RetryJobsResponse struct {
 
 func (x *RetryJobsResponse) Reset() {
 	*x = RetryJobsResponse{}
-	mi := &file_synod_v1_queues_proto_msgTypes[25]
+	mi := &file_synod_v1_queues_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2220,7 +2322,7 @@ func (x *RetryJobsResponse) String() string {
 func (*RetryJobsResponse) ProtoMessage() {}
 
 func (x *RetryJobsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[25]
+	mi := &file_synod_v1_queues_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2233,7 +2335,7 @@ func (x *RetryJobsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RetryJobsResponse.ProtoReflect.Descriptor instead.
 func (*RetryJobsResponse) Descriptor() ([]byte, []int) {
-	return file_synod_v1_queues_proto_rawDescGZIP(), []int{25}
+	return file_synod_v1_queues_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *RetryJobsResponse) GetCount() uint32 {
@@ -2252,7 +2354,7 @@ type SettleRequest_Ack struct {
 
 func (x *SettleRequest_Ack) Reset() {
 	*x = SettleRequest_Ack{}
-	mi := &file_synod_v1_queues_proto_msgTypes[26]
+	mi := &file_synod_v1_queues_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2264,7 +2366,7 @@ func (x *SettleRequest_Ack) String() string {
 func (*SettleRequest_Ack) ProtoMessage() {}
 
 func (x *SettleRequest_Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[26]
+	mi := &file_synod_v1_queues_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2285,7 +2387,7 @@ type SettleRequest_Fail struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The delay, up to 24 h. If unset, the queue's backoff.
 	Delay *durationpb.Duration `protobuf:"bytes,1,opt,name=delay,proto3" json:"delay,omitempty"`
-	// Why the attempt failed. At most 256 bytes are kept: of several lines, the first and the last ones.
+	// Why the attempt failed. At most 256 bytes are kept: of several lines, the first, the exception and those near it.
 	Error         string `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2293,7 +2395,7 @@ type SettleRequest_Fail struct {
 
 func (x *SettleRequest_Fail) Reset() {
 	*x = SettleRequest_Fail{}
-	mi := &file_synod_v1_queues_proto_msgTypes[27]
+	mi := &file_synod_v1_queues_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2305,7 +2407,7 @@ func (x *SettleRequest_Fail) String() string {
 func (*SettleRequest_Fail) ProtoMessage() {}
 
 func (x *SettleRequest_Fail) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[27]
+	mi := &file_synod_v1_queues_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2347,7 +2449,7 @@ type SettleRequest_Release struct {
 
 func (x *SettleRequest_Release) Reset() {
 	*x = SettleRequest_Release{}
-	mi := &file_synod_v1_queues_proto_msgTypes[28]
+	mi := &file_synod_v1_queues_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2359,7 +2461,7 @@ func (x *SettleRequest_Release) String() string {
 func (*SettleRequest_Release) ProtoMessage() {}
 
 func (x *SettleRequest_Release) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[28]
+	mi := &file_synod_v1_queues_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2393,7 +2495,7 @@ type SettleRequest_Extend struct {
 
 func (x *SettleRequest_Extend) Reset() {
 	*x = SettleRequest_Extend{}
-	mi := &file_synod_v1_queues_proto_msgTypes[29]
+	mi := &file_synod_v1_queues_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2405,7 +2507,7 @@ func (x *SettleRequest_Extend) String() string {
 func (*SettleRequest_Extend) ProtoMessage() {}
 
 func (x *SettleRequest_Extend) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[29]
+	mi := &file_synod_v1_queues_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2431,7 +2533,7 @@ func (x *SettleRequest_Extend) GetLease() *durationpb.Duration {
 // Turns the jobs into dead letters.
 type SettleRequest_DeadLetter struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Why. At most 256 bytes are kept: of several lines, the first and the last ones.
+	// Why. At most 256 bytes are kept: of several lines, the first, the exception and those near it.
 	Error         string `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2439,7 +2541,7 @@ type SettleRequest_DeadLetter struct {
 
 func (x *SettleRequest_DeadLetter) Reset() {
 	*x = SettleRequest_DeadLetter{}
-	mi := &file_synod_v1_queues_proto_msgTypes[30]
+	mi := &file_synod_v1_queues_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2451,7 +2553,7 @@ func (x *SettleRequest_DeadLetter) String() string {
 func (*SettleRequest_DeadLetter) ProtoMessage() {}
 
 func (x *SettleRequest_DeadLetter) ProtoReflect() protoreflect.Message {
-	mi := &file_synod_v1_queues_proto_msgTypes[30]
+	mi := &file_synod_v1_queues_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2604,7 +2706,7 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x12DeleteQueueRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\bif_empty\x18\x02 \x01(\bR\aifEmpty\"\x15\n" +
-	"\x13DeleteQueueResponse\"\x98\x02\n" +
+	"\x13DeleteQueueResponse\"\xd4\x02\n" +
 	"\aJobInfo\x12%\n" +
 	"\x05entry\x18\x01 \x01(\v2\x0f.synod.v1.EntryR\x05entry\x12(\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x12.synod.v1.JobStateR\x05state\x12\x1a\n" +
@@ -2613,7 +2715,9 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\x06worker\x18\x05 \x01(\tR\x06worker\x129\n" +
 	"\n" +
 	"start_time\x18\x06 \x01(\v2\x1a.google.protobuf.TimestampR\tstartTime\x127\n" +
-	"\tnext_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bnextTime\"\xce\x01\n" +
+	"\tnext_time\x18\a \x01(\v2\x1a.google.protobuf.TimestampR\bnextTime\x12(\n" +
+	"\rerror_summary\x18\b \x01(\tH\x00R\ferrorSummary\x88\x01\x01B\x10\n" +
+	"\x0e_error_summary\"\xce\x01\n" +
 	"\x0fListJobsRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12(\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x12.synod.v1.JobStateR\x05state\x12\x14\n" +
@@ -2630,17 +2734,26 @@ const file_synod_v1_queues_proto_rawDesc = "" +
 	"\vconsistency\x18\x03 \x01(\v2\x15.synod.v1.ConsistencyR\vconsistency\"e\n" +
 	"\x0eGetJobResponse\x12#\n" +
 	"\x03job\x18\x01 \x01(\v2\x11.synod.v1.JobInfoR\x03job\x12.\n" +
-	"\aoutcome\x18\x02 \x01(\x0e2\x14.synod.v1.JobOutcomeR\aoutcome\"^\n" +
+	"\aoutcome\x18\x02 \x01(\x0e2\x14.synod.v1.JobOutcomeR\aoutcome\"Q\n" +
+	"\vJobsInState\x12\x18\n" +
+	"\aindexes\x18\x01 \x03(\x04R\aindexes\x12(\n" +
+	"\x05state\x18\x02 \x01(\x0e2\x12.synod.v1.JobStateR\x05state\"\xdb\x01\n" +
 	"\x11CancelJobsRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x04R\aindexes\x12\x19\n" +
-	"\ball_dead\x18\x03 \x01(\bR\aallDead\"*\n" +
+	"\ball_dead\x18\x03 \x01(\bR\aallDead\x120\n" +
+	"\bin_state\x18\x04 \x01(\v2\x15.synod.v1.JobsInStateR\ainState\x121\n" +
+	"\x13all_dead_if_at_most\x18\x05 \x01(\rH\x00R\x0fallDeadIfAtMost\x88\x01\x01B\x16\n" +
+	"\x14_all_dead_if_at_most\"*\n" +
 	"\x12CancelJobsResponse\x12\x14\n" +
-	"\x05count\x18\x01 \x01(\rR\x05count\"]\n" +
+	"\x05count\x18\x01 \x01(\rR\x05count\"\xda\x01\n" +
 	"\x10RetryJobsRequest\x12\x14\n" +
 	"\x05queue\x18\x01 \x01(\tR\x05queue\x12\x18\n" +
 	"\aindexes\x18\x02 \x03(\x04R\aindexes\x12\x19\n" +
-	"\ball_dead\x18\x03 \x01(\bR\aallDead\")\n" +
+	"\ball_dead\x18\x03 \x01(\bR\aallDead\x120\n" +
+	"\bin_state\x18\x04 \x01(\v2\x15.synod.v1.JobsInStateR\ainState\x121\n" +
+	"\x13all_dead_if_at_most\x18\x05 \x01(\rH\x00R\x0fallDeadIfAtMost\x88\x01\x01B\x16\n" +
+	"\x14_all_dead_if_at_most\")\n" +
 	"\x11RetryJobsResponse\x12\x14\n" +
 	"\x05count\x18\x01 \x01(\rR\x05count*e\n" +
 	"\fOnDeadLetter\x12\x1e\n" +
@@ -2691,7 +2804,7 @@ func file_synod_v1_queues_proto_rawDescGZIP() []byte {
 }
 
 var file_synod_v1_queues_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_synod_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_synod_v1_queues_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_synod_v1_queues_proto_goTypes = []any{
 	(OnDeadLetter)(0),                // 0: synod.v1.OnDeadLetter
 	(JobState)(0),                    // 1: synod.v1.JobState
@@ -2718,89 +2831,93 @@ var file_synod_v1_queues_proto_goTypes = []any{
 	(*ListJobsResponse)(nil),         // 22: synod.v1.ListJobsResponse
 	(*GetJobRequest)(nil),            // 23: synod.v1.GetJobRequest
 	(*GetJobResponse)(nil),           // 24: synod.v1.GetJobResponse
-	(*CancelJobsRequest)(nil),        // 25: synod.v1.CancelJobsRequest
-	(*CancelJobsResponse)(nil),       // 26: synod.v1.CancelJobsResponse
-	(*RetryJobsRequest)(nil),         // 27: synod.v1.RetryJobsRequest
-	(*RetryJobsResponse)(nil),        // 28: synod.v1.RetryJobsResponse
-	(*SettleRequest_Ack)(nil),        // 29: synod.v1.SettleRequest.Ack
-	(*SettleRequest_Fail)(nil),       // 30: synod.v1.SettleRequest.Fail
-	(*SettleRequest_Release)(nil),    // 31: synod.v1.SettleRequest.Release
-	(*SettleRequest_Extend)(nil),     // 32: synod.v1.SettleRequest.Extend
-	(*SettleRequest_DeadLetter)(nil), // 33: synod.v1.SettleRequest.DeadLetter
-	(*Query)(nil),                    // 34: synod.v1.Query
-	(*durationpb.Duration)(nil),      // 35: google.protobuf.Duration
-	(*Entry)(nil),                    // 36: synod.v1.Entry
-	(*Consistency)(nil),              // 37: synod.v1.Consistency
-	(*timestamppb.Timestamp)(nil),    // 38: google.protobuf.Timestamp
+	(*JobsInState)(nil),              // 25: synod.v1.JobsInState
+	(*CancelJobsRequest)(nil),        // 26: synod.v1.CancelJobsRequest
+	(*CancelJobsResponse)(nil),       // 27: synod.v1.CancelJobsResponse
+	(*RetryJobsRequest)(nil),         // 28: synod.v1.RetryJobsRequest
+	(*RetryJobsResponse)(nil),        // 29: synod.v1.RetryJobsResponse
+	(*SettleRequest_Ack)(nil),        // 30: synod.v1.SettleRequest.Ack
+	(*SettleRequest_Fail)(nil),       // 31: synod.v1.SettleRequest.Fail
+	(*SettleRequest_Release)(nil),    // 32: synod.v1.SettleRequest.Release
+	(*SettleRequest_Extend)(nil),     // 33: synod.v1.SettleRequest.Extend
+	(*SettleRequest_DeadLetter)(nil), // 34: synod.v1.SettleRequest.DeadLetter
+	(*Query)(nil),                    // 35: synod.v1.Query
+	(*durationpb.Duration)(nil),      // 36: google.protobuf.Duration
+	(*Entry)(nil),                    // 37: synod.v1.Entry
+	(*Consistency)(nil),              // 38: synod.v1.Consistency
+	(*timestamppb.Timestamp)(nil),    // 39: google.protobuf.Timestamp
 }
 var file_synod_v1_queues_proto_depIdxs = []int32{
-	34, // 0: synod.v1.QueueConfig.query:type_name -> synod.v1.Query
-	35, // 1: synod.v1.QueueConfig.lease:type_name -> google.protobuf.Duration
-	35, // 2: synod.v1.QueueConfig.backoff:type_name -> google.protobuf.Duration
-	35, // 3: synod.v1.QueueConfig.max_backoff:type_name -> google.protobuf.Duration
-	35, // 4: synod.v1.QueueConfig.timeout:type_name -> google.protobuf.Duration
+	35, // 0: synod.v1.QueueConfig.query:type_name -> synod.v1.Query
+	36, // 1: synod.v1.QueueConfig.lease:type_name -> google.protobuf.Duration
+	36, // 2: synod.v1.QueueConfig.backoff:type_name -> google.protobuf.Duration
+	36, // 3: synod.v1.QueueConfig.max_backoff:type_name -> google.protobuf.Duration
+	36, // 4: synod.v1.QueueConfig.timeout:type_name -> google.protobuf.Duration
 	0,  // 5: synod.v1.QueueConfig.on_dead_letter:type_name -> synod.v1.OnDeadLetter
-	35, // 6: synod.v1.QueueConfig.dead_letter_ttl:type_name -> google.protobuf.Duration
+	36, // 6: synod.v1.QueueConfig.dead_letter_ttl:type_name -> google.protobuf.Duration
 	3,  // 7: synod.v1.CreateQueueRequest.config:type_name -> synod.v1.QueueConfig
 	3,  // 8: synod.v1.UpdateQueueRequest.config:type_name -> synod.v1.QueueConfig
-	35, // 9: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
-	34, // 10: synod.v1.ClaimRequest.queries:type_name -> synod.v1.Query
+	36, // 9: synod.v1.ClaimRequest.wait:type_name -> google.protobuf.Duration
+	35, // 10: synod.v1.ClaimRequest.queries:type_name -> synod.v1.Query
 	10, // 11: synod.v1.ClaimResponse.jobs:type_name -> synod.v1.Job
-	35, // 12: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
-	35, // 13: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
-	35, // 14: synod.v1.ClaimResponse.timeout:type_name -> google.protobuf.Duration
-	36, // 15: synod.v1.Job.entry:type_name -> synod.v1.Entry
-	29, // 16: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
-	30, // 17: synod.v1.SettleRequest.fail:type_name -> synod.v1.SettleRequest.Fail
-	32, // 18: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
-	33, // 19: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.DeadLetter
-	31, // 20: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
-	37, // 21: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
+	36, // 12: synod.v1.ClaimResponse.lease:type_name -> google.protobuf.Duration
+	36, // 13: synod.v1.ClaimResponse.waited:type_name -> google.protobuf.Duration
+	36, // 14: synod.v1.ClaimResponse.timeout:type_name -> google.protobuf.Duration
+	37, // 15: synod.v1.Job.entry:type_name -> synod.v1.Entry
+	30, // 16: synod.v1.SettleRequest.ack:type_name -> synod.v1.SettleRequest.Ack
+	31, // 17: synod.v1.SettleRequest.fail:type_name -> synod.v1.SettleRequest.Fail
+	33, // 18: synod.v1.SettleRequest.extend:type_name -> synod.v1.SettleRequest.Extend
+	34, // 19: synod.v1.SettleRequest.dead_letter:type_name -> synod.v1.SettleRequest.DeadLetter
+	32, // 20: synod.v1.SettleRequest.release:type_name -> synod.v1.SettleRequest.Release
+	38, // 21: synod.v1.GetQueueRequest.consistency:type_name -> synod.v1.Consistency
 	17, // 22: synod.v1.GetQueueResponse.queue:type_name -> synod.v1.Queue
-	37, // 23: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
+	38, // 23: synod.v1.ListQueuesRequest.consistency:type_name -> synod.v1.Consistency
 	17, // 24: synod.v1.ListQueuesResponse.queues:type_name -> synod.v1.Queue
 	3,  // 25: synod.v1.Queue.config:type_name -> synod.v1.QueueConfig
-	38, // 26: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
-	36, // 27: synod.v1.JobInfo.entry:type_name -> synod.v1.Entry
+	39, // 26: synod.v1.Queue.oldest_time:type_name -> google.protobuf.Timestamp
+	37, // 27: synod.v1.JobInfo.entry:type_name -> synod.v1.Entry
 	1,  // 28: synod.v1.JobInfo.state:type_name -> synod.v1.JobState
-	38, // 29: synod.v1.JobInfo.start_time:type_name -> google.protobuf.Timestamp
-	38, // 30: synod.v1.JobInfo.next_time:type_name -> google.protobuf.Timestamp
+	39, // 29: synod.v1.JobInfo.start_time:type_name -> google.protobuf.Timestamp
+	39, // 30: synod.v1.JobInfo.next_time:type_name -> google.protobuf.Timestamp
 	1,  // 31: synod.v1.ListJobsRequest.state:type_name -> synod.v1.JobState
-	37, // 32: synod.v1.ListJobsRequest.consistency:type_name -> synod.v1.Consistency
+	38, // 32: synod.v1.ListJobsRequest.consistency:type_name -> synod.v1.Consistency
 	20, // 33: synod.v1.ListJobsResponse.jobs:type_name -> synod.v1.JobInfo
-	37, // 34: synod.v1.GetJobRequest.consistency:type_name -> synod.v1.Consistency
+	38, // 34: synod.v1.GetJobRequest.consistency:type_name -> synod.v1.Consistency
 	20, // 35: synod.v1.GetJobResponse.job:type_name -> synod.v1.JobInfo
 	2,  // 36: synod.v1.GetJobResponse.outcome:type_name -> synod.v1.JobOutcome
-	35, // 37: synod.v1.SettleRequest.Fail.delay:type_name -> google.protobuf.Duration
-	35, // 38: synod.v1.SettleRequest.Release.delay:type_name -> google.protobuf.Duration
-	35, // 39: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
-	4,  // 40: synod.v1.Queues.CreateQueue:input_type -> synod.v1.CreateQueueRequest
-	6,  // 41: synod.v1.Queues.UpdateQueue:input_type -> synod.v1.UpdateQueueRequest
-	8,  // 42: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
-	11, // 43: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
-	13, // 44: synod.v1.Queues.GetQueue:input_type -> synod.v1.GetQueueRequest
-	15, // 45: synod.v1.Queues.ListQueues:input_type -> synod.v1.ListQueuesRequest
-	18, // 46: synod.v1.Queues.DeleteQueue:input_type -> synod.v1.DeleteQueueRequest
-	21, // 47: synod.v1.Queues.ListJobs:input_type -> synod.v1.ListJobsRequest
-	23, // 48: synod.v1.Queues.GetJob:input_type -> synod.v1.GetJobRequest
-	25, // 49: synod.v1.Queues.CancelJobs:input_type -> synod.v1.CancelJobsRequest
-	27, // 50: synod.v1.Queues.RetryJobs:input_type -> synod.v1.RetryJobsRequest
-	5,  // 51: synod.v1.Queues.CreateQueue:output_type -> synod.v1.CreateQueueResponse
-	7,  // 52: synod.v1.Queues.UpdateQueue:output_type -> synod.v1.UpdateQueueResponse
-	9,  // 53: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
-	12, // 54: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
-	14, // 55: synod.v1.Queues.GetQueue:output_type -> synod.v1.GetQueueResponse
-	16, // 56: synod.v1.Queues.ListQueues:output_type -> synod.v1.ListQueuesResponse
-	19, // 57: synod.v1.Queues.DeleteQueue:output_type -> synod.v1.DeleteQueueResponse
-	22, // 58: synod.v1.Queues.ListJobs:output_type -> synod.v1.ListJobsResponse
-	24, // 59: synod.v1.Queues.GetJob:output_type -> synod.v1.GetJobResponse
-	26, // 60: synod.v1.Queues.CancelJobs:output_type -> synod.v1.CancelJobsResponse
-	28, // 61: synod.v1.Queues.RetryJobs:output_type -> synod.v1.RetryJobsResponse
-	51, // [51:62] is the sub-list for method output_type
-	40, // [40:51] is the sub-list for method input_type
-	40, // [40:40] is the sub-list for extension type_name
-	40, // [40:40] is the sub-list for extension extendee
-	0,  // [0:40] is the sub-list for field type_name
+	1,  // 37: synod.v1.JobsInState.state:type_name -> synod.v1.JobState
+	25, // 38: synod.v1.CancelJobsRequest.in_state:type_name -> synod.v1.JobsInState
+	25, // 39: synod.v1.RetryJobsRequest.in_state:type_name -> synod.v1.JobsInState
+	36, // 40: synod.v1.SettleRequest.Fail.delay:type_name -> google.protobuf.Duration
+	36, // 41: synod.v1.SettleRequest.Release.delay:type_name -> google.protobuf.Duration
+	36, // 42: synod.v1.SettleRequest.Extend.lease:type_name -> google.protobuf.Duration
+	4,  // 43: synod.v1.Queues.CreateQueue:input_type -> synod.v1.CreateQueueRequest
+	6,  // 44: synod.v1.Queues.UpdateQueue:input_type -> synod.v1.UpdateQueueRequest
+	8,  // 45: synod.v1.Queues.Claim:input_type -> synod.v1.ClaimRequest
+	11, // 46: synod.v1.Queues.Settle:input_type -> synod.v1.SettleRequest
+	13, // 47: synod.v1.Queues.GetQueue:input_type -> synod.v1.GetQueueRequest
+	15, // 48: synod.v1.Queues.ListQueues:input_type -> synod.v1.ListQueuesRequest
+	18, // 49: synod.v1.Queues.DeleteQueue:input_type -> synod.v1.DeleteQueueRequest
+	21, // 50: synod.v1.Queues.ListJobs:input_type -> synod.v1.ListJobsRequest
+	23, // 51: synod.v1.Queues.GetJob:input_type -> synod.v1.GetJobRequest
+	26, // 52: synod.v1.Queues.CancelJobs:input_type -> synod.v1.CancelJobsRequest
+	28, // 53: synod.v1.Queues.RetryJobs:input_type -> synod.v1.RetryJobsRequest
+	5,  // 54: synod.v1.Queues.CreateQueue:output_type -> synod.v1.CreateQueueResponse
+	7,  // 55: synod.v1.Queues.UpdateQueue:output_type -> synod.v1.UpdateQueueResponse
+	9,  // 56: synod.v1.Queues.Claim:output_type -> synod.v1.ClaimResponse
+	12, // 57: synod.v1.Queues.Settle:output_type -> synod.v1.SettleResponse
+	14, // 58: synod.v1.Queues.GetQueue:output_type -> synod.v1.GetQueueResponse
+	16, // 59: synod.v1.Queues.ListQueues:output_type -> synod.v1.ListQueuesResponse
+	19, // 60: synod.v1.Queues.DeleteQueue:output_type -> synod.v1.DeleteQueueResponse
+	22, // 61: synod.v1.Queues.ListJobs:output_type -> synod.v1.ListJobsResponse
+	24, // 62: synod.v1.Queues.GetJob:output_type -> synod.v1.GetJobResponse
+	27, // 63: synod.v1.Queues.CancelJobs:output_type -> synod.v1.CancelJobsResponse
+	29, // 64: synod.v1.Queues.RetryJobs:output_type -> synod.v1.RetryJobsResponse
+	54, // [54:65] is the sub-list for method output_type
+	43, // [43:54] is the sub-list for method input_type
+	43, // [43:43] is the sub-list for extension type_name
+	43, // [43:43] is the sub-list for extension extendee
+	0,  // [0:43] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_queues_proto_init() }
@@ -2819,13 +2936,16 @@ func file_synod_v1_queues_proto_init() {
 		(*SettleRequest_DeadLetter_)(nil),
 		(*SettleRequest_Release_)(nil),
 	}
+	file_synod_v1_queues_proto_msgTypes[17].OneofWrappers = []any{}
+	file_synod_v1_queues_proto_msgTypes[23].OneofWrappers = []any{}
+	file_synod_v1_queues_proto_msgTypes[25].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_queues_proto_rawDesc), len(file_synod_v1_queues_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -87,6 +87,7 @@ pub(crate) fn all_seeds() -> Vec<Seed> {
     seeds.push(("value", "seed-demote-voter".into(), demotion.encode().to_vec()));
     seeds.extend(dead_letter_ttl_seeds());
     seeds.extend(machine_seeds());
+    seeds.push(job_status_seed());
     seeds.extend(requests());
     seeds.extend(rare_messages(&state.encode()));
     seeds.extend(Recorder::default().run());
@@ -170,7 +171,12 @@ fn operations() -> Vec<Operation> {
 fn rare_operations() -> Vec<Operation> {
     let checkpoint = Checkpoint { index: Index(1), length: 2, digest: synod_log::Digest([7; 32]) };
     let record = SpecRecord { version: 1, data: Bytes::from_static(b"spec") };
-    let retry = QueueAction::Jobs { action: JobAction::RetryNow, indexes: vec![Index(2)], generation: 3 };
+    let retry = QueueAction::Jobs {
+        action: JobAction::RetryNow,
+        indexes: vec![Index(2)],
+        generation: 3,
+        if_status: None,
+    };
     let advance = Advance { revision: 1, cursor: TickCursor { through: Time(2), next: Some(Time(3)) } };
     let advance = ScheduleOperation { name: "name".into(), action: ScheduleAction::Advance(advance) };
     vec![
@@ -331,6 +337,22 @@ fn machine_seeds() -> [Seed; 2] {
     assert_eq!((roster.running().count(), roster.stops().len()), (1, 1));
     [("value", batch), ("snapshot", state.encode())]
         .map(|(target, bytes)| (target, "seed-machines".to_owned(), bytes.to_vec()))
+}
+
+/// What level 13 has added to queues: cancellations that require each status, alone and as part of an append.
+fn job_status_seed() -> Seed {
+    use synod_log::queues::JobStatus::{Available, Blocked, Dead, Leased, Retrying, Scheduled};
+    use synod_log::queues::Withdrawal;
+    let cancel = |status| Withdrawal {
+        if_status: Some(status),
+        ..Withdrawal::new("name".into(), JobAction::Cancel, vec![Index(2)])
+    };
+    let mut append = Append::of(vec![Entry::default()]);
+    append.set_withdrawal(cancel(Scheduled));
+    let alone = [Available, Scheduled, Leased, Retrying, Blocked, Dead].map(|status| cancel(status).into());
+    let commands = alone.into_iter().chain([Operation::Append(append)]).map(command).collect();
+    let batch = Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, time: None, commands };
+    ("value", "seed-job-status".to_owned(), batch.encode().to_vec())
 }
 
 fn values() -> Vec<Value> {

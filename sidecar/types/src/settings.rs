@@ -235,6 +235,8 @@ impl Settings {
     pub const TRANSIENT_LEVEL: u32 = 13;
     /// From this level on, a job whose handler hangs is not delivered again while its worker waits for that handler.
     pub const STOP_TIME_LEVEL: u32 = 13;
+    /// The level from which a cancellation or a retry can require that its jobs are in a state.
+    pub const JOB_STATUS_LEVEL: u32 = 13;
     /// The level from which a voter can become a learner.
     pub const DEMOTE_VOTER_LEVEL: u32 = 13;
     /// A level that stands for that of the next version in tests of upgrades (docs: design/compatibility.md, "The test level").

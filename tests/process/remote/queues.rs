@@ -37,8 +37,10 @@ async fn queues_belong_to_their_grant() {
         append(None, Some(Acknowledgement { queue: name(), receipts: receipts.clone(), keep_leases: false }));
     let settle = SettleRequest { queue: name(), receipts, action: Some(Action::Ack(Ack {})) };
     let dead = || ListJobsRequest { queue: name(), state: JobState::Dead.into(), ..Default::default() };
-    let cancel = CancelJobsRequest { queue: name(), indexes: Vec::new(), all_dead: true };
-    let all = || RetryJobsRequest { queue: name(), indexes: Vec::new(), all_dead: true };
+    let cancel =
+        CancelJobsRequest { queue: name(), indexes: Vec::new(), all_dead: true, ..Default::default() };
+    let all =
+        || RetryJobsRequest { queue: name(), indexes: Vec::new(), all_dead: true, ..Default::default() };
     assert_denied(queues.create_queue(with_token(&bill, create())).await);
     assert_denied(queues.claim(with_token(&bill, claim())).await);
     assert_denied(queues.settle(with_token(&bill, settle)).await);

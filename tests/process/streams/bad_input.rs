@@ -241,9 +241,14 @@ async fn check_invalid_job_requests(mut queues: QueuesClient<tonic::transport::C
     for (what, indexes, all_dead) in
         [("nothing", vec![], false), ("both", vec![1], true), ("too many", vec![1; 1_001], false)]
     {
-        let request = v1::RetryJobsRequest { queue: "q".into(), indexes: indexes.clone(), all_dead };
+        let request = v1::RetryJobsRequest {
+            queue: "q".into(),
+            indexes: indexes.clone(),
+            all_dead,
+            ..Default::default()
+        };
         assert_rejected(what, queues.retry_jobs(request).await, Reason::Invalid);
-        let request = v1::CancelJobsRequest { queue: "q".into(), indexes, all_dead };
+        let request = v1::CancelJobsRequest { queue: "q".into(), indexes, all_dead, ..Default::default() };
         assert_rejected(what, queues.cancel_jobs(request).await, Reason::Invalid);
     }
     assert_eq!(queues.list_queues(v1::ListQueuesRequest::default()).await.unwrap().get_ref().queues.len(), 1);

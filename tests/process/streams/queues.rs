@@ -59,6 +59,45 @@ async fn job_is_failed_dead_lettered_retried_and_completed() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: streams"]
+async fn a_change_reaches_only_the_jobs_in_its_required_state() {
+    use synod_client::JobState::{self, Available, Blocked, Dead, Leased, Retrying, Scheduled};
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let queue =
+        create_queue(&client, QueueOptions { order_by: Some("order:".into()), ..QueueOptions::default() })
+            .await;
+    let job = || NewEntry::new("").event_type("job");
+    let hour = Duration::from_secs(3_600);
+    let add =
+        async |entry| client.append_entries(vec![entry], AppendOptions::default()).await.unwrap().first_index;
+    let (dead, retrying, leased) = (add(job()).await, add(job()).await, add(job().tag("order:1")).await);
+    let claimed = claim_all(&queue).await;
+    let claim_of = |index| claimed.iter().find(|job| job.entry.index == index).unwrap();
+    queue.dead_letter(&[claim_of(dead)], "").await.unwrap();
+    queue.fail(&[claim_of(retrying)], Some(hour), "").await.unwrap();
+    let jobs = [
+        (Blocked, add(job().tag("order:1")).await),
+        (Available, add(job()).await),
+        (Scheduled, add(job().delay(hour)).await),
+        (Dead, dead),
+        (Retrying, retrying),
+        (Leased, leased),
+    ];
+    for (state, index) in jobs {
+        for other in JobState::ALL.into_iter().filter(|other| *other != state) {
+            assert_eq!(queue.cancel_if(other, &[index]).await.unwrap(), 0, "{state:?} as {other:?}");
+            assert_eq!(queue.retry_if(other, &[index]).await.unwrap(), 0, "{state:?} as {other:?}");
+        }
+        assert_eq!(queue.job(index).await.unwrap().map(|job| job.state), Some(state));
+    }
+    for (state, index) in jobs {
+        assert_eq!(queue.cancel_if(state, &jobs.map(|(_, index)| index)).await.unwrap(), 1, "{state:?}");
+        assert!(queue.job(index).await.unwrap().is_none(), "{state:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: streams"]
 async fn group_is_leased_one_job_at_a_time() {
     let cluster = Cluster::start_formed(1).await;
     let client = connect(&cluster.members[0]);

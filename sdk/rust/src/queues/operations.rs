@@ -8,7 +8,8 @@ use futures::TryStreamExt;
 use futures::stream::BoxStream;
 use std::time::SystemTime;
 use synod_proto::v1::{
-    self, CancelJobsRequest, GetJobRequest, ListJobsRequest, RetryJobsRequest, UpdateQueueRequest,
+    self, CancelJobsRequest, GetJobRequest, JobsInState, ListJobsRequest, RetryJobsRequest,
+    UpdateQueueRequest,
 };
 
 /// What an unfinished job waits for.
@@ -259,7 +260,19 @@ impl Queue {
         if indexes.is_empty() {
             return Ok(0);
         }
-        self.send_cancel(indexes.to_vec(), false).await
+        self.send_cancel(CancelJobsRequest { indexes: indexes.to_vec(), ..Default::default() }).await
+    }
+
+    /// Like [`Queue::cancel`], but cancels only those of the jobs that are in `state`. The log checks that as it changes them.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn cancel_if(&self, state: JobState, indexes: &[u64]) -> Result<u32, RequestError> {
+        if indexes.is_empty() {
+            return Ok(0);
+        }
+        let in_state = Some(JobsInState { indexes: indexes.to_vec(), state: state.to_wire().into() });
+        self.send_cancel(CancelJobsRequest { in_state, ..Default::default() }).await
     }
 
     /// Removes all dead letters, so that they no longer hold back trimming. Returns their number.
@@ -267,11 +280,19 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn cancel_all_dead(&self) -> Result<u32, RequestError> {
-        self.send_cancel(Vec::new(), true).await
+        self.send_cancel(CancelJobsRequest { all_dead: true, ..Default::default() }).await
     }
 
-    async fn send_cancel(&self, indexes: Vec<u64>, all_dead: bool) -> Result<u32, RequestError> {
-        let request = CancelJobsRequest { queue: self.name.clone(), indexes, all_dead };
+    /// Like [`Queue::cancel_all_dead`], but changes nothing if the queue has more than `count` dead letters.
+    ///
+    /// # Errors
+    /// `CONFLICT/QUEUE` if it has more. See also [`RequestError`].
+    pub async fn cancel_all_dead_if_at_most(&self, count: u32) -> Result<u32, RequestError> {
+        self.send_cancel(CancelJobsRequest { all_dead_if_at_most: Some(count), ..Default::default() }).await
+    }
+
+    async fn send_cancel(&self, selection: CancelJobsRequest) -> Result<u32, RequestError> {
+        let request = CancelJobsRequest { queue: self.name.clone(), ..selection };
         let response =
             call(
                 &self.client,
@@ -290,7 +311,19 @@ impl Queue {
         if indexes.is_empty() {
             return Ok(0);
         }
-        self.send_retry(indexes.to_vec(), false).await
+        self.send_retry(RetryJobsRequest { indexes: indexes.to_vec(), ..Default::default() }).await
+    }
+
+    /// Like [`Queue::retry`], but retries only those of the jobs that are in `state`. The log checks that as it changes them.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn retry_if(&self, state: JobState, indexes: &[u64]) -> Result<u32, RequestError> {
+        if indexes.is_empty() {
+            return Ok(0);
+        }
+        let in_state = Some(JobsInState { indexes: indexes.to_vec(), state: state.to_wire().into() });
+        self.send_retry(RetryJobsRequest { in_state, ..Default::default() }).await
     }
 
     /// Turns all dead letters back into jobs, with no attempts counted. Returns their number.
@@ -298,11 +331,19 @@ impl Queue {
     /// # Errors
     /// See [`RequestError`].
     pub async fn retry_all_dead(&self) -> Result<u32, RequestError> {
-        self.send_retry(Vec::new(), true).await
+        self.send_retry(RetryJobsRequest { all_dead: true, ..Default::default() }).await
     }
 
-    async fn send_retry(&self, indexes: Vec<u64>, all_dead: bool) -> Result<u32, RequestError> {
-        let request = RetryJobsRequest { queue: self.name.clone(), indexes, all_dead };
+    /// Like [`Queue::retry_all_dead`], but changes nothing if the queue has more than `count` dead letters.
+    ///
+    /// # Errors
+    /// `CONFLICT/QUEUE` if it has more. See also [`RequestError`].
+    pub async fn retry_all_dead_if_at_most(&self, count: u32) -> Result<u32, RequestError> {
+        self.send_retry(RetryJobsRequest { all_dead_if_at_most: Some(count), ..Default::default() }).await
+    }
+
+    async fn send_retry(&self, selection: RetryJobsRequest) -> Result<u32, RequestError> {
+        let request = RetryJobsRequest { queue: self.name.clone(), ..selection };
         let response =
             call(
                 &self.client,

@@ -11,7 +11,7 @@ use crate::output::{print_change, print_item, print_response};
 use crate::status::{Options, enum_word, pluralize, print, table};
 use anyhow::ensure;
 use clap::Args;
-use clap::builder::PossibleValuesParser;
+use clap::builder::{PossibleValuesParser, TypedValueParser};
 use comfy_table::presets;
 use std::time::SystemTime;
 use synod_api::rfc3339::format_time;
@@ -53,6 +53,17 @@ pub(crate) struct Selection {
     /// All dead letters of the queue.
     #[arg(long, conflicts_with = "indexes")]
     all_dead: bool,
+    /// Change only those of the jobs that are still in this state.
+    #[arg(long, value_name = "STATE", conflicts_with = "all_dead", value_parser = state_parser())]
+    if_state: Option<JobState>,
+    /// With --all-dead: fail, and change nothing, if the queue has more dead letters than this.
+    #[arg(long, value_name = "N", conflicts_with = "indexes")]
+    if_at_most: Option<u32>,
+}
+
+fn state_parser() -> impl TypedValueParser<Value = JobState> {
+    PossibleValuesParser::new(JobState::ALL.map(JobState::as_str))
+        .try_map(|word| JobState::ALL.into_iter().find(|state| state.as_str() == word).ok_or("no such state"))
 }
 
 fn time(time: Option<SystemTime>) -> Option<String> {
@@ -139,18 +150,26 @@ pub(super) async fn get(Get { target, index }: Get) -> anyhow::Result<()> {
     print_fields(COLUMNS.into_iter().zip(cells(&job)).chain(details))
 }
 
-pub(super) async fn retry(Selection { target, indexes, all_dead }: Selection) -> anyhow::Result<()> {
-    let request = async |queue: Queue| {
-        if all_dead { queue.retry_all_dead().await } else { queue.retry(&indexes).await }
+pub(super) async fn retry(selection: Selection) -> anyhow::Result<()> {
+    let Selection { target, indexes, all_dead, if_state, if_at_most } = selection;
+    let request = async |queue: Queue| match (if_state, if_at_most) {
+        (Some(state), _) => queue.retry_if(state, &indexes).await,
+        (None, Some(count)) => queue.retry_all_dead_if_at_most(count).await,
+        (None, None) if all_dead => queue.retry_all_dead().await,
+        (None, None) => queue.retry(&indexes).await,
     };
     let count = target.call(request).await?;
     let text = format!("retried {}", pluralize(count as usize, "job"));
     print_change(target.common.output, text, &v1::RetryJobsResponse { count })
 }
 
-pub(super) async fn cancel(Selection { target, indexes, all_dead }: Selection) -> anyhow::Result<()> {
-    let request = async |queue: Queue| {
-        if all_dead { queue.cancel_all_dead().await } else { queue.cancel(&indexes).await }
+pub(super) async fn cancel(selection: Selection) -> anyhow::Result<()> {
+    let Selection { target, indexes, all_dead, if_state, if_at_most } = selection;
+    let request = async |queue: Queue| match (if_state, if_at_most) {
+        (Some(state), _) => queue.cancel_if(state, &indexes).await,
+        (None, Some(count)) => queue.cancel_all_dead_if_at_most(count).await,
+        (None, None) if all_dead => queue.cancel_all_dead().await,
+        (None, None) => queue.cancel(&indexes).await,
     };
     let count = target.call(request).await?;
     let text = format!("cancelled {}", pluralize(count as usize, "job"));

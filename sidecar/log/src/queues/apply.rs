@@ -75,8 +75,9 @@ impl Queues {
             (QueueAction::Update(update), Some(_)) => {
                 QueueReply::Count(self.update(&name, &update, context)?.into())
             }
-            (QueueAction::Jobs { action, indexes, generation }, Some(queue)) => {
+            (QueueAction::Jobs { action, indexes, generation, if_status }, Some(queue)) => {
                 queue.check_generation(generation)?;
+                let indexes = queue.select(&indexes, if_status);
                 let count = queue.count_affected(action, &indexes);
                 queue.change_records(action, &indexes);
                 QueueReply::Count(count)
@@ -137,11 +138,12 @@ impl Queues {
                 }
                 checked => Some(checked.map(|config| QueueReply::Count(config.is_some().into()))),
             },
-            (QueueAction::Jobs { action, indexes, generation }, Some(queue)) => {
+            (QueueAction::Jobs { action, indexes, generation, if_status }, Some(queue)) => {
                 if let Err(error) = queue.check_generation(*generation) {
                     return Some(Err(error));
                 }
-                (queue.count_affected(*action, indexes) == 0).then_some(Ok(QueueReply::Count(0)))
+                let indexes = queue.select(indexes, *if_status);
+                (queue.count_affected(*action, &indexes) == 0).then_some(Ok(QueueReply::Count(0)))
             }
             (QueueAction::Settle(receipts, settlement), Some(queue)) => {
                 let are_lost =
@@ -256,7 +258,7 @@ impl Queues {
     pub(crate) fn withdraw(&mut self, withdrawal: &Withdrawal, pending: &[Match], end: Cursor) {
         let limit = self.record_limit_of(&withdrawal.queue);
         let Some(queue) = self.by_name.get_mut(&withdrawal.queue) else { return };
-        queue.change_records(withdrawal.action, &withdrawal.indexes);
+        queue.change_records(withdrawal.action, &queue.select(&withdrawal.indexes, withdrawal.if_status));
         queue.note_marked_records(&withdrawal.pending);
         queue.withdraw(withdrawal.action, pending, end, limit);
     }

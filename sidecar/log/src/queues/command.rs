@@ -4,6 +4,7 @@ use super::choice::Choice;
 use super::config::{LEASE_RULE, QueueConfig, require};
 use super::filter::{Cursor, Match, QueryVersion};
 use super::job::ClaimId;
+use super::status::JobStatus;
 use crate::query::TermHash;
 use crate::settings::Settings;
 use crate::state_machine::{CommandError, Receipt};
@@ -91,6 +92,9 @@ pub struct Withdrawal {
     /// No marker up to this index withdraws any of them.
     #[n(6)]
     pub checked: Index,
+    /// If set, only the jobs that have this status are changed.
+    #[n(7)]
+    pub if_status: Option<JobStatus>,
 }
 
 /// A change of a queue's position.
@@ -248,6 +252,9 @@ pub enum QueueAction {
         /// The [`generation`](super::queue::Queue::generation) of the queue for which they were selected; 0 for any.
         #[n(2)]
         generation: u64,
+        /// If set, only the jobs that have this status are changed.
+        #[n(3)]
+        if_status: Option<JobStatus>,
     },
     /// Deletes the queue.
     #[n(4)]
@@ -308,12 +315,28 @@ impl Withdrawal {
     pub fn new(queue: String, action: JobAction, mut indexes: Vec<Index>) -> Withdrawal {
         indexes.sort_unstable();
         indexes.dedup();
-        Withdrawal { queue, id: 0, last_seek: 0, action, indexes, pending: Vec::new(), checked: Index(0) }
+        Withdrawal {
+            queue,
+            id: 0,
+            last_seek: 0,
+            action,
+            indexes,
+            pending: Vec::new(),
+            checked: Index(0),
+            if_status: None,
+        }
+    }
+
+    pub(crate) fn level(&self) -> u32 {
+        if self.if_status.is_some() { Settings::JOB_STATUS_LEVEL } else { Settings::MIN_FORMAT_LEVEL }
     }
 
     /// An upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
-        48 + self.queue.len() + 9 * self.indexes.len() + MATCH_BYTES * self.pending.len()
+        48 + usize::from(self.if_status.is_some())
+            + self.queue.len()
+            + 9 * self.indexes.len()
+            + MATCH_BYTES * self.pending.len()
     }
 
     /// Checks the bounds.
@@ -401,6 +424,7 @@ impl QueueOperation {
                 config.level()
             }
             QueueAction::Claim { scan, .. } if scan.choice.is_some() => Settings::DECLARATIONS_LEVEL,
+            QueueAction::Jobs { if_status: Some(_), .. } => Settings::JOB_STATUS_LEVEL,
             QueueAction::Jobs { .. }
             | QueueAction::Delete
             | QueueAction::DeleteEmpty { .. }
@@ -434,7 +458,9 @@ impl QueueOperation {
                         + SEGMENT_BYTES * scan.groups.len()
                         + scan.choice.as_ref().map_or(0, Choice::size)
                 }
-                QueueAction::Jobs { indexes, .. } => 10 + 9 * indexes.len(),
+                QueueAction::Jobs { indexes, if_status, .. } => {
+                    10 + usize::from(if_status.is_some()) + 9 * indexes.len()
+                }
                 QueueAction::Settle(receipts, _) => limits::JOB_ERROR_BYTES + 20 * receipts.len(),
                 QueueAction::Requeue(indexes) | QueueAction::Discard(indexes) => {
                     9 * indexes.as_ref().map_or(0, Vec::len)

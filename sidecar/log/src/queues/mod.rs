@@ -43,6 +43,7 @@ mod positions;
 mod query_sets;
 mod queue;
 mod resolve;
+mod status;
 mod withdrawals;
 
 pub use resolve::{
@@ -68,6 +69,7 @@ pub use jobs::Jobs;
 pub use outcomes::JobOutcome;
 pub use pool::RecordLimit;
 pub use queue::{Expedited, Queue};
+pub use status::JobStatus;
 
 use crate::arithmetic::log_time_after;
 use crate::encoding::is_default;

@@ -42,6 +42,7 @@ impl From<Withdrawal> for Operation {
                 action: withdrawal.action,
                 indexes: withdrawal.indexes,
                 generation: withdrawal.id.max(withdrawal.last_seek),
+                if_status: withdrawal.if_status,
             };
             return Operation::Queue(Box::new(QueueOperation { name: withdrawal.queue, action }));
         }
@@ -70,6 +71,17 @@ impl SystemState {
             return Err(ApplyError::Recheck);
         }
         let (end, gone_through) = (self.due_end(), self.jobs_gone_through());
+        // The marker is already part of the entry, and would hide a job that has left the required status since its member
+        // looked. So the member must select the jobs again.
+        let has_left = |job: &Match| {
+            withdrawal
+                .if_status
+                .zip(queue.status_of(job, end))
+                .is_some_and(|(required, actual)| required != actual)
+        };
+        if withdrawal.pending.iter().any(has_left) {
+            return Err(ApplyError::Recheck);
+        }
         let log = LogEnd { hasher: self.hasher, end, gone_through, conflicts: &self.conflicts };
         let mut pending = Vec::new();
         for job in withdrawal.pending.iter().filter(|job| queue.is_pending(job)) {
@@ -91,7 +103,9 @@ impl SystemState {
     pub(crate) fn count_withdrawn(&self, append: &Append) -> Result<u32, ApplyError> {
         let Some(withdrawal) = append.withdrawal() else { return Ok(0) };
         let queue = self.queues.all().get(&withdrawal.queue);
-        let records = queue.map_or(0, |queue| queue.count_affected(withdrawal.action, &withdrawal.indexes));
+        let records = queue.map_or(0, |queue| {
+            queue.count_affected(withdrawal.action, &queue.select(&withdrawal.indexes, withdrawal.if_status))
+        });
         Ok(records + self.check_withdrawal(withdrawal)?.len() as u32)
     }
 }

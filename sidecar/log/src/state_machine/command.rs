@@ -255,8 +255,10 @@ impl Operation {
             Operation::Queue(operation) => operation.level(),
             Operation::Lock(operation) => operation.level(),
             Operation::Granted(_, operation) => operation.level(),
-            Operation::Append(_)
-            | Operation::Grants(_)
+            Operation::Append(append) => {
+                append.withdrawal().map_or(Settings::MIN_FORMAT_LEVEL, |jobs| jobs.level())
+            }
+            Operation::Grants(_)
             | Operation::Provenance(_)
             | Operation::FencedAppend { .. }
             | Operation::Markers { .. }

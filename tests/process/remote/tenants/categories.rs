@@ -279,7 +279,8 @@ async fn queue_follows_the_categories_of_its_grant() {
     assert!(error.to_string().contains("restore the grant"), "{error}");
 
     let shop = restart_with(&["order", "refund"]).await;
-    let all = RetryJobsRequest { queue: name.clone(), indexes: Vec::new(), all_dead: true };
+    let all =
+        RetryJobsRequest { queue: name.clone(), indexes: Vec::new(), all_dead: true, ..Default::default() };
     shop.call::<()>("Queues/RetryJobs", all).await.unwrap();
     assert_eq!(claim_indexes(&shop, 9).await, [7]);
 }

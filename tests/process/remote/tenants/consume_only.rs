@@ -12,7 +12,7 @@ async fn cancel_first_entry(tenant: &Tenant) {
     tenant
         .call::<()>(
             "Queues/CancelJobs",
-            CancelJobsRequest { queue: name(), indexes: vec![1], all_dead: false },
+            CancelJobsRequest { queue: name(), indexes: vec![1], all_dead: false, ..Default::default() },
         )
         .await
         .unwrap();

@@ -138,8 +138,15 @@ impl Builder<'_> {
             ("table", _) if message.name() == "AppendRequest" => self.variant == 7,
             ("queries" | "update_mask", _) => self.shape == Shape::Failing,
             ("weights", _) => !self.variant.is_multiple_of(2),
-            ("indexes" | "all_dead", _) if message.name().ends_with("JobsRequest") => {
-                (field.name() == "all_dead") == (self.variant == 3)
+            (name @ ("indexes" | "all_dead" | "in_state" | "all_dead_if_at_most"), _)
+                if message.name().ends_with("JobsRequest") =>
+            {
+                name == match self.variant {
+                    3 => "all_dead",
+                    5 => "in_state",
+                    7 => "all_dead_if_at_most",
+                    _ => "indexes",
+                }
             }
             ("index", _) if message.name() == "SeekConsumerRequest" => true,
             ("skip_if_unfinished_in" | "dead_letter_type", _) => self.variant == 5,
@@ -256,6 +263,7 @@ impl Builder<'_> {
             ("session", _) => self.has.session,
             ("token", _) => self.has.token,
             ("weights" | "all_dead", _) => 1,
+            ("all_dead_if_at_most", _) => 65_536,
             ("keep_waiting", _) => self.variant % 2,
             ("sequence", _) => 1 + self.number / 2,
             ("request_id", _) => 1 + self.variant,

@@ -30,7 +30,12 @@ async fn select_type(tenant: &Tenant, r#type: &str) -> Outcome<()> {
 }
 
 async fn requeue_and_claim(tenant: &Tenant) -> Vec<u64> {
-    let all = RetryJobsRequest { queue: tenant.own("jobs"), indexes: Vec::new(), all_dead: true };
+    let all = RetryJobsRequest {
+        queue: tenant.own("jobs"),
+        indexes: Vec::new(),
+        all_dead: true,
+        ..Default::default()
+    };
     tenant.call::<()>("Queues/RetryJobs", all).await.unwrap();
     let mut indexes = claim_indexes(tenant, 9).await;
     indexes.sort_unstable();
@@ -157,7 +162,7 @@ async fn job_policies_reach_no_further_than_the_grant() {
     shop.call::<()>("Queues/Settle", SettleRequest { queue: name(), receipts, action }).await.unwrap();
     shop.call::<()>(
         "Queues/CancelJobs",
-        CancelJobsRequest { queue: name(), indexes: Vec::new(), all_dead: true },
+        CancelJobsRequest { queue: name(), indexes: Vec::new(), all_dead: true, ..Default::default() },
     )
     .await
     .unwrap();

@@ -307,7 +307,7 @@ class DeleteQueueResponse(_message.Message):
     def __init__(self) -> None: ...
 
 class JobInfo(_message.Message):
-    __slots__ = ("entry", "state", "attempts", "error", "worker", "start_time", "next_time")
+    __slots__ = ("entry", "state", "attempts", "error", "worker", "start_time", "next_time", "error_summary")
     ENTRY_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
@@ -315,6 +315,7 @@ class JobInfo(_message.Message):
     WORKER_FIELD_NUMBER: _ClassVar[int]
     START_TIME_FIELD_NUMBER: _ClassVar[int]
     NEXT_TIME_FIELD_NUMBER: _ClassVar[int]
+    ERROR_SUMMARY_FIELD_NUMBER: _ClassVar[int]
     entry: _log_pb2.Entry
     state: JobState
     attempts: int
@@ -322,7 +323,8 @@ class JobInfo(_message.Message):
     worker: str
     start_time: _timestamp_pb2.Timestamp
     next_time: _timestamp_pb2.Timestamp
-    def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., state: _Optional[_Union[JobState, str]] = ..., attempts: _Optional[int] = ..., error: _Optional[str] = ..., worker: _Optional[str] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., next_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ...) -> None: ...
+    error_summary: str
+    def __init__(self, entry: _Optional[_Union[_log_pb2.Entry, _Mapping]] = ..., state: _Optional[_Union[JobState, str]] = ..., attempts: _Optional[int] = ..., error: _Optional[str] = ..., worker: _Optional[str] = ..., start_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., next_time: _Optional[_Union[datetime.datetime, _timestamp_pb2.Timestamp, _Mapping]] = ..., error_summary: _Optional[str] = ...) -> None: ...
 
 class ListJobsRequest(_message.Message):
     __slots__ = ("queue", "state", "after", "limit", "consistency", "stream")
@@ -366,15 +368,27 @@ class GetJobResponse(_message.Message):
     outcome: JobOutcome
     def __init__(self, job: _Optional[_Union[JobInfo, _Mapping]] = ..., outcome: _Optional[_Union[JobOutcome, str]] = ...) -> None: ...
 
+class JobsInState(_message.Message):
+    __slots__ = ("indexes", "state")
+    INDEXES_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    indexes: _containers.RepeatedScalarFieldContainer[int]
+    state: JobState
+    def __init__(self, indexes: _Optional[_Iterable[int]] = ..., state: _Optional[_Union[JobState, str]] = ...) -> None: ...
+
 class CancelJobsRequest(_message.Message):
-    __slots__ = ("queue", "indexes", "all_dead")
+    __slots__ = ("queue", "indexes", "all_dead", "in_state", "all_dead_if_at_most")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     ALL_DEAD_FIELD_NUMBER: _ClassVar[int]
+    IN_STATE_FIELD_NUMBER: _ClassVar[int]
+    ALL_DEAD_IF_AT_MOST_FIELD_NUMBER: _ClassVar[int]
     queue: str
     indexes: _containers.RepeatedScalarFieldContainer[int]
     all_dead: bool
-    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all_dead: _Optional[bool] = ...) -> None: ...
+    in_state: JobsInState
+    all_dead_if_at_most: int
+    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all_dead: _Optional[bool] = ..., in_state: _Optional[_Union[JobsInState, _Mapping]] = ..., all_dead_if_at_most: _Optional[int] = ...) -> None: ...
 
 class CancelJobsResponse(_message.Message):
     __slots__ = ("count",)
@@ -383,14 +397,18 @@ class CancelJobsResponse(_message.Message):
     def __init__(self, count: _Optional[int] = ...) -> None: ...
 
 class RetryJobsRequest(_message.Message):
-    __slots__ = ("queue", "indexes", "all_dead")
+    __slots__ = ("queue", "indexes", "all_dead", "in_state", "all_dead_if_at_most")
     QUEUE_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     ALL_DEAD_FIELD_NUMBER: _ClassVar[int]
+    IN_STATE_FIELD_NUMBER: _ClassVar[int]
+    ALL_DEAD_IF_AT_MOST_FIELD_NUMBER: _ClassVar[int]
     queue: str
     indexes: _containers.RepeatedScalarFieldContainer[int]
     all_dead: bool
-    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all_dead: _Optional[bool] = ...) -> None: ...
+    in_state: JobsInState
+    all_dead_if_at_most: int
+    def __init__(self, queue: _Optional[str] = ..., indexes: _Optional[_Iterable[int]] = ..., all_dead: _Optional[bool] = ..., in_state: _Optional[_Union[JobsInState, _Mapping]] = ..., all_dead_if_at_most: _Optional[int] = ...) -> None: ...
 
 class RetryJobsResponse(_message.Message):
     __slots__ = ("count",)

@@ -497,7 +497,8 @@ impl Claim<'_> {
         if !deleted.is_empty() {
             indexes.retain(|index| !existing.contains_key(index));
             let generation = state.progress.id.max(state.progress.last_seek);
-            let cancel = QueueAction::Jobs { action: JobAction::Cancel, indexes, generation };
+            let cancel =
+                QueueAction::Jobs { action: JobAction::Cancel, indexes, generation, if_status: None };
             service.act_on_queue(self.context, self.name, cancel).await?;
             // A cancelled job blocks its group until its lease is given back.
             settle(deleted, Settlement::Release).await?;

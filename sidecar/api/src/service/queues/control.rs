@@ -2,6 +2,7 @@
 
 use super::listing::{JobSelection, job_page};
 use super::status::QueueState;
+use super::targets::Targets;
 use super::{config, deaths, unknown_queue};
 use crate::convert;
 use crate::service::read::consistency;
@@ -9,7 +10,10 @@ use crate::service::{RequestContext, Service};
 use std::time::Duration;
 use synod_log::history::Range;
 use synod_log::query::Query;
-use synod_log::queues::{JobAction, QueueAction, QueueConfig, QueueReply, QueueUpdate, Seek, Withdrawal};
+use synod_log::queues::{
+    JobAction, JobStatus, QueueAction, QueueConfig, QueueReply, QueueUpdate, Seek, Withdrawal,
+};
+use synod_log::settings::Settings;
 use synod_log::{Index, Reply, limits};
 use synod_member::failure::{self, Result, ensure_active, ensure_writable};
 use synod_net::access::Permission;
@@ -246,10 +250,11 @@ impl Service {
         });
         let indexes = untracked.await?.flatten().unwrap_or_default();
         let mut jobs = state.reader(&handle, deadline).find(indexes).await?;
-        let (name, action) = (withdrawal.queue.clone(), withdrawal.action);
+        let (name, action, if_status) = (withdrawal.queue.clone(), withdrawal.action, withdrawal.if_status);
         let pending = handle.inspect(move |system| {
-            let queue = system.queues().all().get(&name)?;
-            jobs.retain(|job| queue.needs_marker(action, job, system.due_end()));
+            let (queue, end) = (system.queues().all().get(&name)?, system.due_end());
+            jobs.retain(|job| queue.needs_marker(action, job, end));
+            jobs.retain(|job| if_status.is_none() || queue.status_of(job, end) == if_status);
             Some(jobs)
         });
         Ok(Withdrawal { pending: pending.await?.flatten().unwrap_or_default(), ..withdrawal })
@@ -270,22 +275,70 @@ impl Service {
         .await
     }
 
-    /// Every dead letter has a record, so one command changes them all, and no entry is read.
+    /// Changes those of the jobs that are dead letters, or all of them. Each has a record, so no entry is read.
     async fn change_dead_letters(
         &self,
         context: &RequestContext,
         action: JobAction,
         name: &str,
+        indexes: Option<Vec<Index>>,
     ) -> Result<u32> {
-        self.report_deaths_first(context, name).await?;
         let action = match action {
-            JobAction::Cancel => QueueAction::Discard(None),
-            JobAction::RetryNow => QueueAction::Requeue(None),
+            JobAction::Cancel => QueueAction::Discard(indexes),
+            JobAction::RetryNow => QueueAction::Requeue(indexes),
         };
         match self.act_on_queue(context, name, action).await? {
             QueueReply::Count(count) => Ok(count),
             other => unreachable!("the core changed dead letters with {other:?}"),
         }
+    }
+
+    /// Changes all dead letters, unless there are more than the caller has seen.
+    async fn change_all_dead(
+        &self,
+        context: &RequestContext,
+        action: JobAction,
+        name: &str,
+        if_at_most: Option<u32>,
+    ) -> Result<u32> {
+        self.report_deaths_first(context, name).await?;
+        let Some(most) = if_at_most else {
+            return self.change_dead_letters(context, action, name, None).await;
+        };
+        let dead = self.current_dead_letters(context, name).await?;
+        if dead.len() > most as usize {
+            let message =
+                format!("the queue has {} dead letters, more than {most}: look at them again", dead.len());
+            return Err(failure::rejected(Reason::Conflict.of(Resource::Queue), message).into());
+        }
+        // The commands name the dead letters that were counted, so a job that dies meanwhile is spared.
+        let mut count = 0;
+        for batch in dead.chunks(limits::JOBS_PER_REQUEST) {
+            count += self.change_dead_letters(context, action, name, Some(batch.to_vec())).await?;
+        }
+        Ok(count)
+    }
+
+    /// The indexes of a queue's dead letters, read linearizably.
+    async fn current_dead_letters(&self, context: &RequestContext, name: &str) -> Result<Vec<Index>> {
+        context.check_queue(name)?;
+        ensure_writable(&self.shared)?;
+        self.current_queue(name, context.deadline).await?;
+        let (handle, queue) = (self.shared.handle(), name.to_owned());
+        let dead = handle.inspect(move |system| {
+            Some(Vec::from_iter(system.queues().all().get(&queue)?.dead_letters.keys().copied()))
+        });
+        dead.await?.flatten().ok_or_else(|| unknown_queue(name))
+    }
+
+    /// Whether a resolved withdrawal finds any job in its required status.
+    async fn selects_any(&self, withdrawal: &Withdrawal) -> Result<bool> {
+        let (handle, Withdrawal { queue, indexes, if_status, .. }) =
+            (self.shared.handle(), withdrawal.clone());
+        let has_tracked = handle.inspect(move |system| {
+            Some(!system.queues().all().get(&queue)?.select(&indexes, if_status).is_empty())
+        });
+        Ok(has_tracked.await?.flatten().unwrap_or_default() || !withdrawal.pending.is_empty())
     }
 
     /// Cancels or retries the selected jobs, and returns their number.
@@ -294,20 +347,21 @@ impl Service {
         context: &RequestContext,
         action: JobAction,
         name: String,
-        indexes: Vec<u64>,
-        all_dead: bool,
+        targets: Targets,
     ) -> Result<u32> {
-        if all_dead {
-            if !indexes.is_empty() {
-                return Err(failure::invalid("set either `indexes` or `all_dead`"));
+        let withdrawal = match targets {
+            Targets::AllDead { if_at_most } => {
+                return self.change_all_dead(context, action, &name, if_at_most).await;
             }
-            return self.change_dead_letters(context, action, &name).await;
-        }
-        let withdrawal = context.new_withdrawal(name, action, indexes)?;
+            Targets::Indexes { indexes, if_status } => {
+                Withdrawal { if_status, ..context.new_withdrawal(name, action, indexes)? }
+            }
+        };
         ensure_writable(&self.shared)?;
         // Apply rejects what was resolved for an earlier queue of the name, so this member catches up first.
         let state = self.current_queue(&withdrawal.queue, context.deadline).await?;
-        if state.ok_or_else(|| unknown_queue(&withdrawal.queue))?.has_unreported_deaths {
+        let state = state.ok_or_else(|| unknown_queue(&withdrawal.queue))?;
+        if state.has_unreported_deaths {
             // A cancellation must succeed even if the report cannot, as on a full disk, so that gets only half of the time.
             let now = Instant::now();
             let deadline = now + context.deadline.saturating_duration_since(now) / 2;
@@ -319,6 +373,18 @@ impl Service {
             }
         }
         let withdrawal = self.resolve_withdrawal(context, withdrawal, context.deadline).await?;
+        // Members of the former version cannot check a status when they apply a command, but they have commands that reach
+        // only dead letters. Any other request is rejected for its format level, unless it would change nothing anyway.
+        if withdrawal.if_status.is_some() && state.format_level < Settings::JOB_STATUS_LEVEL {
+            if withdrawal.if_status == Some(JobStatus::Dead) {
+                return self
+                    .change_dead_letters(context, action, &withdrawal.queue, Some(withdrawal.indexes))
+                    .await;
+            }
+            if !self.selects_any(&withdrawal).await? {
+                return Ok(0);
+            }
+        }
         match self.execute(context, withdrawal.into()).await? {
             Reply::Queue(QueueReply::Count(count)) => Ok(count),
             other => unreachable!("the core changed jobs with {other:?}"),
@@ -328,19 +394,20 @@ impl Service {
     pub(crate) async fn cancel_jobs(
         &self,
         context: &RequestContext,
-        CancelJobsRequest { queue, indexes, all_dead }: CancelJobsRequest,
+        CancelJobsRequest { queue, indexes, all_dead, in_state, all_dead_if_at_most }: CancelJobsRequest,
     ) -> Result<CancelJobsResponse> {
-        let count = Box::pin(self.change_jobs(context, JobAction::Cancel, queue, indexes, all_dead)).await?;
+        let targets = Targets::parse(indexes, all_dead, in_state, all_dead_if_at_most)?;
+        let count = Box::pin(self.change_jobs(context, JobAction::Cancel, queue, targets)).await?;
         Ok(CancelJobsResponse { count })
     }
 
     pub(crate) async fn retry_jobs(
         &self,
         context: &RequestContext,
-        RetryJobsRequest { queue, indexes, all_dead }: RetryJobsRequest,
+        RetryJobsRequest { queue, indexes, all_dead, in_state, all_dead_if_at_most }: RetryJobsRequest,
     ) -> Result<RetryJobsResponse> {
-        let count =
-            Box::pin(self.change_jobs(context, JobAction::RetryNow, queue, indexes, all_dead)).await?;
+        let targets = Targets::parse(indexes, all_dead, in_state, all_dead_if_at_most)?;
+        let count = Box::pin(self.change_jobs(context, JobAction::RetryNow, queue, targets)).await?;
         Ok(RetryJobsResponse { count })
     }
 }

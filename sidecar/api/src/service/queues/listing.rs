@@ -1,5 +1,6 @@
 //! Lists the unfinished jobs of a queue: its tracked jobs, and the entries that its scans have yet to reach.
 
+use super::error_text;
 use super::jobs::{JobReader, look_up};
 use super::status::QueueState;
 use super::unknown_queue;
@@ -9,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::history::Range;
 use synod_log::query::wildcard_category;
-use synod_log::queues::{Match, Postings, Queue, all_timers};
+use synod_log::queues::{JobStatus, Match, Postings, Queue, all_timers};
 use synod_log::timers::due;
 use synod_log::{Index, SystemState, limits, queues};
 use synod_member::failure::{self, Result};
@@ -53,7 +54,7 @@ impl JobSelection {
                 .take_while(|(index, _)| **index <= self.range.through);
             let tracked = tracked
                 .filter(|(index, _)| is_wanted(index))
-                .map(|(index, job)| (*index, job, job_state(queue, *index, job)));
+                .map(|(index, job)| (*index, job, job_state(queue.record_status(*index, job))));
             let selected = tracked
                 .filter(|(_, job, state)| !job.is_cancelled && self.accepts(*state))
                 .take(self.limit + 1);
@@ -64,14 +65,7 @@ impl JobSelection {
         }
         let pending = found.iter().filter(|job| queue.is_pending(job) && queue.record(job.index).is_none());
         for job in pending.chain(queue.expedited.values().map(|timer| &timer.job)) {
-            let state =
-                if job.jiffy >= system.due_end().timer.jiffy && !queue.expedited.contains_key(&job.index) {
-                    JobState::Scheduled
-                } else if job.group.is_some_and(|group| queue.jobs.is_blocking(group)) {
-                    JobState::Blocked
-                } else {
-                    JobState::Available
-                };
+            let state = job_state(queue.pending_status(job, system.due_end()));
             if self.range.contains(job.index) && is_wanted(&job.index) && self.accepts(state) {
                 jobs.insert(job.index, (job.bytes, JobInfo { state: state.into(), ..JobInfo::default() }));
             }
@@ -80,13 +74,14 @@ impl JobSelection {
     }
 }
 
-fn job_state(queue: &Queue, index: Index, job: &queues::Job) -> JobState {
-    match job.state {
-        queues::JobState::Leased(_) => JobState::Leased,
-        queues::JobState::Delayed(_) => JobState::Retrying,
-        queues::JobState::Ready if queue.dead_letters.contains_key(&index) => JobState::Dead,
-        queues::JobState::Ready if queue.jobs.waits_for_group(index, job) => JobState::Blocked,
-        queues::JobState::Ready => JobState::Available,
+fn job_state(status: JobStatus) -> JobState {
+    match status {
+        JobStatus::Available => JobState::Available,
+        JobStatus::Scheduled => JobState::Scheduled,
+        JobStatus::Leased => JobState::Leased,
+        JobStatus::Retrying => JobState::Retrying,
+        JobStatus::Blocked => JobState::Blocked,
+        JobStatus::Dead => JobState::Dead,
     }
 }
 
@@ -107,6 +102,7 @@ fn tracked_job_info(
         state: state.into(),
         attempts: job.attempts,
         error: job.error.clone(),
+        error_summary: error_text::summary(&job.error).map(str::to_owned),
         worker: job.worker.clone(),
         start_time: (state == JobState::Leased).then_some(job.started).or(job.died).map(wall),
         next_time: next.map(wall),

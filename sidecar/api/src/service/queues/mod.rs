@@ -18,6 +18,7 @@ mod priorities;
 mod start;
 mod status;
 mod strays;
+mod targets;
 
 pub(super) use claim::Dispatchers;
 pub(crate) use monitor::{QueueStats, monitor};

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use synod_log::grants::Owner;
 use synod_log::queues::{
-    JobAction, JobOutcome, Lease, Match, Queue, QueueAction, QueueConfig, QueueOperation, QueueReply,
-    Receipt, Seek, Settlement,
+    JobAction, JobOutcome, JobState, JobStatus, Lease, Match, Queue, QueueAction, QueueConfig,
+    QueueOperation, QueueReply, Receipt, Seek, Settlement,
 };
 use synod_log::value::{Append, Operation};
 use synod_log::{ApplyError, Index, Reply, SystemState, Time};
@@ -230,7 +230,7 @@ impl JobModel {
                     self.queue(name)?.settle(*receipt, settlement, !lost.contains(receipt), step, log)?;
                 }
             }
-            (QueueAction::Jobs { action, indexes, .. }, _) => {
+            (QueueAction::Jobs { action, indexes, if_status, .. }, _) => {
                 let real = &step.before.queues().all()[name];
                 let is_current = intent.queue.is_none_or(|generation| generation == real.generation());
                 ensure!(
@@ -241,6 +241,7 @@ impl JobModel {
                 // A request that was not resolved finds only tracked jobs.
                 let is_found = |index: &Index| intent.queue.is_some() || is_tracked(real, *index);
                 let indexes = Vec::from_iter(indexes.iter().copied().filter(is_found));
+                let indexes = with_status(real, &indexes, &[], *if_status);
                 self.queue(name)?.withdraw(step, name, *action, &indexes)?;
             }
             _ => {}
@@ -282,7 +283,9 @@ impl JobModel {
         }
         let Some(jobs) = append.withdrawal() else { return Ok(()) };
         self.queue(&jobs.queue)?.marked.extend(jobs.pending.iter().map(|job| job.index));
-        self.queue(&jobs.queue)?.withdraw(step, &jobs.queue, jobs.action, &jobs.indexes)
+        let real = &step.before.queues().all()[&jobs.queue];
+        let indexes = with_status(real, &jobs.indexes, &jobs.pending, jobs.if_status);
+        self.queue(&jobs.queue)?.withdraw(step, &jobs.queue, jobs.action, &indexes)
     }
 
     /// Checks that retention has taken no unfinished job, except from a grant that has exceeded its hold.
@@ -621,6 +624,12 @@ impl QueueModel {
                 && reported.is_none_or(|reported| reported == counted);
             ensure!(is_right, "a job is cancelled once", "{unfinished} were unfinished: {:?}", step.command);
         } else if reported == Some(1) && undefined == 0 {
+            ensure!(
+                !indexes.is_empty(),
+                "only a job in the required status is retried",
+                "{:?}",
+                step.command
+            );
             let Some(job) = self.jobs.get_mut(&indexes[0]) else {
                 return violation("only an unfinished job is retried", format!("{:?}", step.command));
             };
@@ -655,4 +664,17 @@ impl QueueModel {
         }
         Ok(())
     }
+}
+
+/// The jobs that a request may change if it requires a status. `marked` are those that had no record when it was resolved.
+fn with_status(real: &Queue, indexes: &[Index], marked: &[Match], required: Option<JobStatus>) -> Vec<Index> {
+    let Some(required) = required else { return indexes.to_vec() };
+    let has_status = |index: &Index| match real.jobs.records().get(index).map(|job| job.state) {
+        Some(JobState::Leased(_)) => required == JobStatus::Leased,
+        Some(JobState::Delayed(_)) => required == JobStatus::Retrying,
+        None if real.dead_letters.contains_key(index) => required == JobStatus::Dead,
+        _ if is_tracked(real, *index) => real.tracked_status(*index) == Some(required),
+        _ => marked.iter().any(|job| job.index == *index),
+    };
+    indexes.iter().copied().filter(has_status).collect()
 }

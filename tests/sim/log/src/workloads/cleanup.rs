@@ -113,6 +113,7 @@ fn drain(client: &mut Client<'_>, name: &str, queue: &Queue) -> Remedy {
                 action: JobAction::RetryNow,
                 indexes: vec![index],
                 generation: 0,
+                if_status: None,
             }),
             None => {}
         }

@@ -308,12 +308,19 @@ fn withdrawal(client: &mut Client<'_>, action: JobAction) -> Option<Withdrawal> 
         (Withdrawal::new(name.clone(), action, indexes), QueueProgress::new(queue, client.state));
     let untracked = request.indexes.iter().filter(|index| queue.record(**index).is_none());
     let jobs = untracked.filter_map(|index| find_job(log, &progress, *index));
-    let pending = jobs.filter(|job| queue.needs_marker(action, job, progress.end)).collect();
+    let mut pending = Vec::from_iter(jobs.filter(|job| queue.needs_marker(action, job, progress.end)));
+    // Every third request requires the status that its first job has now, which may change before the request is applied.
+    let first_pending = pending.first().and_then(|job| queue.status_of(job, progress.end));
+    let checks_status = client.state.settings().format_level >= Settings::JOB_STATUS_LEVEL
+        && client.state.last_index().0.is_multiple_of(3);
+    let if_status = queue.tracked_status(request.indexes[0]).or(first_pending).filter(|_| checks_status);
+    pending.retain(|job| if_status.is_none() || queue.status_of(job, progress.end) == if_status);
     Some(Withdrawal {
         id: queue.id,
         last_seek: queue.last_seek,
         pending,
         checked: progress.end.index,
+        if_status,
         ..request
     })
 }

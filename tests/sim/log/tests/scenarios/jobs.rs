@@ -2,7 +2,9 @@
 
 use super::*;
 use synod_log::limits;
-use synod_log::queues::{Choice, ClaimId, JobOutcome, Lease, Lookahead, QueueUpdate, Scan, Seek, Settlement};
+use synod_log::queues::{
+    Choice, ClaimId, JobOutcome, JobStatus, Lease, Lookahead, QueueUpdate, Scan, Seek, Settlement,
+};
 use synod_sim::maintenance::{choose_jobs, claim_scan, death_reports};
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -364,7 +366,12 @@ fn many_expiries_do_not_revive_a_cancelled_job() {
     workers.enqueue("b:1", 1);
     let leases = workers.claim(1);
     workers.settle(&leases, Settlement::Release);
-    let cancel = QueueAction::Jobs { action: JobAction::Cancel, indexes: vec![Index(1)], generation: 0 };
+    let cancel = QueueAction::Jobs {
+        action: JobAction::Cancel,
+        indexes: vec![Index(1)],
+        generation: 0,
+        if_status: None,
+    };
     workers.log.on_queue(cancel).unwrap();
     while queue(&workers.log).expired_dead_letters() <= limits::QUEUE_OUTCOMES as u64 {
         workers.enqueue("b:1", 256);
@@ -437,6 +444,55 @@ fn a_delayed_cancellation_does_not_reach_the_next_generation_of_its_queue() {
 }
 
 #[test]
+fn a_cancellation_reaches_only_the_jobs_in_its_required_status() {
+    let mut workers = Workers::new(|_| {});
+    workers.enqueue("b:1", 3);
+    workers.enqueue("a:1", 3);
+    let leases = workers.claim(4);
+    workers.settle(&leases[..1], dead());
+    workers.settle(&leases[1..2], Settlement::Snooze(DAY));
+    let cancel = |status| {
+        let request = Withdrawal::new("jobs".into(), JobAction::Cancel, (1..=6).map(Index).collect());
+        Operation::from(Withdrawal { id: queue(&workers.log).id, if_status: Some(status), ..request })
+    };
+    let steps = [
+        (cancel(JobStatus::Scheduled), 0),
+        (cancel(JobStatus::Dead), 1),
+        (cancel(JobStatus::Dead), 0),
+        (cancel(JobStatus::Retrying), 1),
+        (cancel(JobStatus::Leased), 2),
+    ];
+    for (operation, count) in steps {
+        assert_eq!(operation.level(), 13);
+        assert_eq!(workers.log.apply(operation), Ok(Reply::Queue(QueueReply::Count(count))));
+    }
+    assert_eq!(queue(&workers.log).cancelled, 4);
+    assert!(
+        [5, 6].iter().all(|index| !queue(&workers.log).was_cancelled(Index(*index))),
+        "they were blocked"
+    );
+}
+
+#[test]
+fn a_marker_does_not_hide_a_job_that_has_left_its_required_status() {
+    let mut workers = Workers::new(|_| {});
+    workers.enqueue("b:1", 1);
+    let Operation::Append(mut cancel) = workers.withdrawal(JobAction::Cancel, [1]) else {
+        panic!("no marker")
+    };
+    cancel.set_withdrawal(Withdrawal {
+        if_status: Some(JobStatus::Available),
+        ..cancel.withdrawal().unwrap().clone()
+    });
+    let cancel = Operation::Append(cancel);
+    assert_eq!(cancel.level(), 13);
+    let leases = workers.claim(1);
+    assert_eq!(workers.log.apply(cancel), Err(ApplyError::Recheck));
+    workers.settle(&leases, Settlement::Ack);
+    assert_eq!(workers.outcome(1), Some(JobOutcome::Done));
+}
+
+#[test]
 fn a_seek_repeats_finished_jobs_but_no_cancelled_ones() {
     let mut workers = Workers::new(|_| {});
     workers.enqueue("b:1", 4);
@@ -445,7 +501,12 @@ fn a_seek_repeats_finished_jobs_but_no_cancelled_ones() {
     let leases = workers.claim(4);
     workers
         .log
-        .on_queue(QueueAction::Jobs { action: JobAction::Cancel, indexes: vec![Index(3)], generation: 0 })
+        .on_queue(QueueAction::Jobs {
+            action: JobAction::Cancel,
+            indexes: vec![Index(3)],
+            generation: 0,
+            if_status: None,
+        })
         .unwrap();
     workers.settle(&leases, Settlement::Ack);
     assert!(workers.claim(1).is_empty());
@@ -508,7 +569,12 @@ fn with_a_cancelled_running_job() -> Workers {
     workers.log.apply(keep_forever("unused")).unwrap();
     workers.enqueue("a:1", 1);
     assert_eq!(workers.claim(1).len(), 1);
-    let cancel = QueueAction::Jobs { action: JobAction::Cancel, indexes: vec![Index(1)], generation: 0 };
+    let cancel = QueueAction::Jobs {
+        action: JobAction::Cancel,
+        indexes: vec![Index(1)],
+        generation: 0,
+        if_status: None,
+    };
     workers.log.on_queue(cancel).unwrap();
     // A file of its own, which the next job does not hold.
     workers.log.seal();
@@ -647,7 +713,12 @@ fn a_dead_letter_stays_dead_however_it_is_removed() {
     workers.drain(&dead());
     workers
         .log
-        .on_queue(QueueAction::Jobs { action: JobAction::Cancel, indexes: vec![Index(1)], generation: 0 })
+        .on_queue(QueueAction::Jobs {
+            action: JobAction::Cancel,
+            indexes: vec![Index(1)],
+            generation: 0,
+            if_status: None,
+        })
         .unwrap();
     workers.log.on_queue(QueueAction::Discard(None)).unwrap();
     assert_eq!([1, 2].map(|job| workers.outcome(job)), [Some(JobOutcome::Dead); 2]);

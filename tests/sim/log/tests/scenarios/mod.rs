@@ -373,8 +373,13 @@ fn a_waiting_timer_is_not_trimmed() {
 fn a_cancelled_job_keeps_its_group_and_appends_no_result() {
     let mut log = Log::new();
     let result = lease_first_job(&mut log);
-    log.on_queue(QueueAction::Jobs { action: JobAction::Cancel, indexes: vec![Index(1)], generation: 0 })
-        .unwrap();
+    log.on_queue(QueueAction::Jobs {
+        action: JobAction::Cancel,
+        indexes: vec![Index(1)],
+        generation: 0,
+        if_status: None,
+    })
+    .unwrap();
     assert!(log.state.queues().all()["jobs"].jobs.is_blocking(log.state.hasher().tag("a:1")));
     assert_eq!(log.apply(result), Err(ApplyError::LeaseLost { index: Index(1) }));
 }
