@@ -604,10 +604,12 @@ class Adapter:
         return {}
 
     async def queue_cancel(self, args):
-        return {"count": await invoke(args, self._queue(args).cancel, **options(args, "indexes"))}
+        given = options(args, "indexes") | {"if_state": args.get("job_state")}
+        return {"count": await invoke(args, self._queue(args).cancel, **given)}
 
     async def queue_retry(self, args):
-        return {"count": await invoke(args, self._queue(args).retry, **options(args, "indexes"))}
+        given = options(args, "indexes") | {"if_state": args.get("job_state")}
+        return {"count": await invoke(args, self._queue(args).retry, **given)}
 
     async def queue_claim(self, args):
         jobs = await invoke(args, claim_source(self._log(args), args).claim, **options(args, "max", "wait_ms"))
@@ -629,10 +631,10 @@ class Adapter:
         return {}
 
     async def queue_retry_all_dead(self, args):
-        return {"count": await invoke(args, self._queue(args).retry_all_dead, **options(args))}
+        return {"count": await invoke(args, self._queue(args).retry_all_dead, **options(args, "if_at_most"))}
 
     async def queue_cancel_all_dead(self, args):
-        return {"count": await invoke(args, self._queue(args).cancel_all_dead, **options(args))}
+        return {"count": await invoke(args, self._queue(args).cancel_all_dead, **options(args, "if_at_most"))}
 
     async def worker_start(self, args):
         self._worker = TestWorker(self._clients[args.get("client")], args)

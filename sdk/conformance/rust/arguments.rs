@@ -96,6 +96,7 @@ pub(crate) struct Arguments {
     pub(crate) on_dead_letter: String,
     pub(crate) run_redacted: Option<bool>,
     pub(crate) job_state: String,
+    pub(crate) if_at_most: Option<u32>,
     pub(crate) max_per_group: Option<u32>,
     pub(crate) dead_letter_type: Option<String>,
     pub(crate) dead_letter_ttl_ms: Option<u64>,

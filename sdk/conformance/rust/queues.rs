@@ -73,8 +73,6 @@ impl Queues {
                 queue.delete().await?;
                 Ok(json!({}))
             }
-            "queue_retry_all_dead" => Ok(json!({"count": queue.retry_all_dead().await?})),
-            "queue_cancel_all_dead" => Ok(json!({"count": queue.cancel_all_dead().await?})),
             _ => operate(call, &queue, arguments).await,
         }
     }
@@ -207,19 +205,33 @@ fn options(arguments: &Arguments) -> QueueOptions {
 
 async fn operate(call: &str, queue: &Queue, arguments: &Arguments) -> Result<Value, Problem> {
     let indexes = || arguments.indexes.as_ref().ok_or_else(|| Problem::usage("indexes are required"));
+    let state = JobState::ALL.into_iter().find(|state| state.as_str() == arguments.job_state);
     Ok(match call {
         "queue_update" => queue.update(arguments.query()?, options(arguments)).await.map(|()| json!({}))?,
         "queue_pause" => queue.pause().await.map(|()| json!({}))?,
         "queue_resume" => queue.resume().await.map(|()| json!({}))?,
-        "queue_cancel" => json!({"count": queue.cancel(indexes()?).await?}),
-        "queue_retry" => json!({"count": queue.retry(indexes()?).await?}),
+        "queue_cancel" => match state {
+            Some(state) => json!({"count": queue.cancel_if(state, indexes()?).await?}),
+            None => json!({"count": queue.cancel(indexes()?).await?}),
+        },
+        "queue_cancel_all_dead" => match arguments.if_at_most {
+            Some(count) => json!({"count": queue.cancel_all_dead_if_at_most(count).await?}),
+            None => json!({"count": queue.cancel_all_dead().await?}),
+        },
+        "queue_retry" => match state {
+            Some(state) => json!({"count": queue.retry_if(state, indexes()?).await?}),
+            None => json!({"count": queue.retry(indexes()?).await?}),
+        },
+        "queue_retry_all_dead" => match arguments.if_at_most {
+            Some(count) => json!({"count": queue.retry_all_dead_if_at_most(count).await?}),
+            None => json!({"count": queue.retry_all_dead().await?}),
+        },
         "queue_job" => json!({"job": queue.job(arguments.index.unwrap_or(0)).await?.map(job_info_to_json)}),
         "queue_skip_expired" => queue.skip_expired().await.map(|()| json!({}))?,
         "queue_outcome" => {
             json!({"outcome": queue.outcome(arguments.index.unwrap_or(0)).await?.map(JobOutcome::as_str)})
         }
         "queue_jobs" => {
-            let state = JobState::ALL.into_iter().find(|state| state.as_str() == arguments.job_state);
             let jobs =
                 arguments.tag().map_or_else(|| queue.jobs(state), |tag| queue.jobs_in_stream(tag, state));
             let jobs: Vec<JobInfo> = jobs.try_collect().await?;

@@ -25,6 +25,11 @@ const (
 
 const jobStatePrefix = "JOB_STATE_"
 
+// wire returns the state's number, or 0 if it is none of the constants.
+func (s JobState) wire() synodpb.JobState {
+	return synodpb.JobState(synodpb.JobState_value[jobStatePrefix+strings.ToUpper(string(s))])
+}
+
 // JobInfo is an unfinished job or a dead letter.
 type JobInfo struct {
 	Entry Entry
@@ -60,7 +65,7 @@ type ListJobsOptions struct {
 
 // Jobs returns unfinished jobs and dead letters, by index. A long list is not one view of the queue.
 func (q *Queue) Jobs(ctx context.Context, options ListJobsOptions) ([]JobInfo, error) {
-	state := synodpb.JobState(synodpb.JobState_value[jobStatePrefix+strings.ToUpper(string(options.State))])
+	state := options.State.wire()
 	if state == 0 && options.State != "" {
 		return nil, invalid("State must be a JobState constant, not %q", options.State)
 	}
@@ -150,5 +155,39 @@ func (q *Queue) Retry(ctx context.Context, indexes ...uint64) (int, error) {
 // RetryAllDead is [Queue.Retry] for all dead letters.
 func (q *Queue) RetryAllDead(ctx context.Context) (int, error) {
 	response, err := queueRequest(ctx, q, nil, q.client.queues.RetryJobs, &synodpb.RetryJobsRequest{Queue: q.name, AllDead: true})
+	return int(response.GetCount()), err
+}
+
+// CancelIf is [Queue.Cancel], but cancels only those of the jobs that are in a state. The log checks that as it changes them.
+func (q *Queue) CancelIf(ctx context.Context, state JobState, indexes ...uint64) (int, error) {
+	if len(indexes) == 0 {
+		return 0, nil
+	}
+	jobs := &synodpb.JobsInState{Indexes: indexes, State: state.wire()}
+	response, err := queueRequest(ctx, q, nil, q.client.queues.CancelJobs, &synodpb.CancelJobsRequest{Queue: q.name, InState: jobs})
+	return int(response.GetCount()), err
+}
+
+// CancelAllDeadIfAtMost is [Queue.CancelAllDead], but fails with CONFLICT/QUEUE and changes nothing if the queue has more than
+// count dead letters.
+func (q *Queue) CancelAllDeadIfAtMost(ctx context.Context, count uint32) (int, error) {
+	response, err := queueRequest(ctx, q, nil, q.client.queues.CancelJobs, &synodpb.CancelJobsRequest{Queue: q.name, AllDeadIfAtMost: &count})
+	return int(response.GetCount()), err
+}
+
+// RetryIf is [Queue.Retry], but retries only those of the jobs that are in a state. The log checks that as it changes them.
+func (q *Queue) RetryIf(ctx context.Context, state JobState, indexes ...uint64) (int, error) {
+	if len(indexes) == 0 {
+		return 0, nil
+	}
+	jobs := &synodpb.JobsInState{Indexes: indexes, State: state.wire()}
+	response, err := queueRequest(ctx, q, nil, q.client.queues.RetryJobs, &synodpb.RetryJobsRequest{Queue: q.name, InState: jobs})
+	return int(response.GetCount()), err
+}
+
+// RetryAllDeadIfAtMost is [Queue.RetryAllDead], but fails with CONFLICT/QUEUE and changes nothing if the queue has more than
+// count dead letters.
+func (q *Queue) RetryAllDeadIfAtMost(ctx context.Context, count uint32) (int, error) {
+	response, err := queueRequest(ctx, q, nil, q.client.queues.RetryJobs, &synodpb.RetryJobsRequest{Queue: q.name, AllDeadIfAtMost: &count})
 	return int(response.GetCount()), err
 }

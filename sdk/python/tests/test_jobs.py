@@ -56,6 +56,19 @@ def test_a_failed_job_keeps_the_type_and_the_place_of_its_exception(synod_log):
     assert (dead.next_time - dead.start_time).total_seconds() == pytest.approx(3_600, abs=1)
 
 
+def test_a_job_that_fails_with_a_group_keeps_its_first_exception(synod_log):
+    queue, stop = synod_log.queue("q"), threading.Event()
+    queue.create(Query(types=["job"]), max_attempts=1)
+    synod_log.append("job", type="job")
+
+    def send(_):
+        stop.set()
+        raise ExceptionGroup("tasks", [ExceptionGroup("mail", [KeyError("email")]), OSError()])
+
+    queue.work(send, stop=stop)
+    assert queue.job(1).error.startswith("KeyError: 'email'\nin ExceptionGroup: mail")
+
+
 def test_a_hung_job_does_not_return_to_its_worker(synod_log):
     queue, never, attempts = synod_log.queue("jobs"), threading.Event(), []
     queue.create(Query(types=["hangs"]), lease=2, job_timeout=3)

@@ -39,6 +39,8 @@ export type { Batch, ProjectOptions, ReadModel } from "./projection.js";
 export { type Condition, lastIndexIs, type Query, type QueryItem, versionIs } from "./query.js";
 export { type Cancellation, type Job, type JobInfo, type JobOutcome, type JobState, Snooze } from "./queues/job.js";
 export type {
+  AllDeadOptions,
+  ChangeJobsOptions,
   CreateQueueOptions,
   ListJobsOptions,
   Queue,

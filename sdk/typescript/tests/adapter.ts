@@ -403,8 +403,12 @@ const handlers: Record<string, Handler> = {
   },
   queue_outcome: async ({ name, index }, log, options) => ({ outcome: await log.queue(name).outcome(index, options) }),
   queue_skip_expired: ({ name }, log, options) => log.queue(name).skipExpired(options),
-  queue_cancel: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).cancel(indexes, options) }),
-  queue_retry: async ({ name, indexes }, log, options) => ({ count: await log.queue(name).retry(indexes, options) }),
+  queue_cancel: async ({ name, indexes, job_state }, log, options) => ({
+    count: await log.queue(name).cancel(indexes, { ...options, ifState: job_state }),
+  }),
+  queue_retry: async ({ name, indexes, job_state }, log, options) => ({
+    count: await log.queue(name).retry(indexes, { ...options, ifState: job_state }),
+  }),
   async queue_claim({ max, wait_ms, ...args }, log, options) {
     const claimed = await claimSource(log, args).claim({ ...options, max, wait: wait_ms });
     for (const job of claimed) jobs.set(job.receipt, job);
@@ -431,8 +435,12 @@ const handlers: Record<string, Handler> = {
   queue_get: async ({ name }, log, options) => formatQueue(await log.queue(name).get(options)),
   queues: async (_, log, options) => ({ queues: (await log.queues(options)).map(formatQueue) }),
   queue_delete: ({ name }, log, options) => log.queue(name).delete(options),
-  queue_retry_all_dead: async ({ name }, log, options) => ({ count: await log.queue(name).retryAllDead(options) }),
-  queue_cancel_all_dead: async ({ name }, log, options) => ({ count: await log.queue(name).cancelAllDead(options) }),
+  queue_retry_all_dead: async ({ name, if_at_most }, log, options) => ({
+    count: await log.queue(name).retryAllDead({ ...options, ifAtMost: if_at_most }),
+  }),
+  queue_cancel_all_dead: async ({ name, if_at_most }, log, options) => ({
+    count: await log.queue(name).cancelAllDead({ ...options, ifAtMost: if_at_most }),
+  }),
   async worker_start(args, log) {
     worker = new TestWorker(log, args);
   },

@@ -113,13 +113,16 @@ test("a failed job keeps the name and the place of its error, and a handler that
   const queue = log.queue("hanging");
   await queue.create({ tags: ["hanging"] }, { maxAttempts: 1, jobTimeout: 1_000 });
   await log.stream("hanging").append("throws");
+  await log.stream("hanging").append("aggregates");
   await log.stream("hanging").append("hangs");
   const send = async ({ entry }: { entry: { text: string } }): Promise<void> => {
     if (entry.text === "throws") throw new TypeError("no address");
+    if (entry.text === "aggregates") throw new AggregateError([new RangeError("no port")], "all failed");
     await new Promise(() => undefined);
   };
   await assert.rejects(queue.work(send), { reason: "LEASE_LOST", message: /has not stopped after its timeout/ });
-  const [thrown, hung] = await queue.jobs({ state: "dead" });
+  const [thrown, aggregated, hung] = await queue.jobs({ state: "dead" });
+  assert.equal(aggregated?.error, "RangeError: no port\nin AggregateError: all failed");
   assert.match(thrown?.error ?? "", /^TypeError: no address\n(…\n)?at .*send/);
   assert.match(hung?.error ?? "", /timeout/);
   await eventually(() => warnings.some((text) => text.includes("the worker ends")));

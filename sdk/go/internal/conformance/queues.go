@@ -35,6 +35,7 @@ type queueArguments struct {
 	OnDeadLetter   string         `json:"on_dead_letter"`
 	RunRedacted    *bool          `json:"run_redacted"`
 	JobState       synod.JobState `json:"job_state"`
+	IfAtMost       *uint32        `json:"if_at_most"`
 	DueMs          *int64         `json:"due_ms"`
 	Cancel         *cancellation  `json:"cancel"`
 
@@ -284,4 +285,32 @@ func (w *testWorker) handle(ctx context.Context, job synod.Job) error {
 		return err
 	}
 	return nil
+}
+
+func queueCancel(c call) (any, error) {
+	if c.JobState != "" {
+		return countJSON(c.queue().CancelIf(c.ctx, c.JobState, c.Indexes...))
+	}
+	return countJSON(c.queue().Cancel(c.ctx, c.Indexes...))
+}
+
+func queueCancelAllDead(c call) (any, error) {
+	if c.IfAtMost != nil {
+		return countJSON(c.queue().CancelAllDeadIfAtMost(c.ctx, *c.IfAtMost))
+	}
+	return countJSON(c.queue().CancelAllDead(c.ctx))
+}
+
+func queueRetry(c call) (any, error) {
+	if c.JobState != "" {
+		return countJSON(c.queue().RetryIf(c.ctx, c.JobState, c.Indexes...))
+	}
+	return countJSON(c.queue().Retry(c.ctx, c.Indexes...))
+}
+
+func queueRetryAllDead(c call) (any, error) {
+	if c.IfAtMost != nil {
+		return countJSON(c.queue().RetryAllDeadIfAtMost(c.ctx, *c.IfAtMost))
+	}
+	return countJSON(c.queue().RetryAllDead(c.ctx))
 }

@@ -296,34 +296,53 @@ class Queue(QueueSet):
         request = queues_pb2.GetJobRequest(queue=self.name, index=_validate.integer("index", index), consistency=fresh)
         return JOB_OUTCOMES.get(self._connection.request(self._service.GetJob, request, timeout).outcome, "unknown")
 
-    def cancel(self, indexes: Collection[int], *, timeout: float | None = None) -> int:
-        """Cancels the unfinished jobs and dead letters at these indexes (at most 1,000). A running job loses its lease,
-        which its handler learns at the next extension. Returns the number that the last attempt of this request changed."""
-        request = queues_pb2.CancelJobsRequest(queue=self.name, indexes=_validate.indexes("indexes", indexes))
+    def cancel(
+        self, indexes: Collection[int], *, if_state: JobState | None = None, timeout: float | None = None
+    ) -> int:
+        """Cancels the unfinished jobs and dead letters at these indexes (at most 1,000), or only those of them that are
+        in the state `if_state`. A running job loses its lease, which its handler learns at the next extension. Returns
+        the number that the last attempt of this request changed."""
+        request = queues_pb2.CancelJobsRequest(queue=self.name, **_select_jobs(indexes, if_state))
         return self._change(self._service.CancelJobs, request, timeout)
 
-    def cancel_all_dead(self, *, timeout: float | None = None) -> int:
-        """Removes all dead letters, so that they no longer hold back trimming. Returns their number, as `cancel` does."""
-        request = queues_pb2.CancelJobsRequest(queue=self.name, all_dead=True)
+    def cancel_all_dead(self, *, if_at_most: int | None = None, timeout: float | None = None) -> int:
+        """Removes all dead letters, so that they no longer hold back trimming. Returns their number, as `cancel` does.
+        If there are more than `if_at_most`, it fails with CONFLICT/QUEUE and removes none."""
+        request = queues_pb2.CancelJobsRequest(queue=self.name, **_select_dead(if_at_most))
         return self._change(self._service.CancelJobs, request, timeout)
 
-    def retry(self, indexes: Collection[int], *, timeout: float | None = None) -> int:
-        """Makes the scheduled, retrying and dead jobs at these indexes (at most 1,000) available now. A dead one starts
-        again with no attempts counted. Returns their number, as `cancel` does."""
-        request = queues_pb2.RetryJobsRequest(queue=self.name, indexes=_validate.indexes("indexes", indexes))
+    def retry(self, indexes: Collection[int], *, if_state: JobState | None = None, timeout: float | None = None) -> int:
+        """Makes the scheduled, retrying and dead jobs at these indexes (at most 1,000) available now, or only those of
+        them that are in the state `if_state`. A dead one starts again with no attempts counted. Returns their number,
+        as `cancel` does."""
+        request = queues_pb2.RetryJobsRequest(queue=self.name, **_select_jobs(indexes, if_state))
         return self._change(self._service.RetryJobs, request, timeout)
 
-    def retry_all_dead(self, *, timeout: float | None = None) -> int:
-        """Like `retry`, for all dead letters."""
-        request = queues_pb2.RetryJobsRequest(queue=self.name, all_dead=True)
+    def retry_all_dead(self, *, if_at_most: int | None = None, timeout: float | None = None) -> int:
+        """Like `retry`, for all dead letters. `if_at_most` is as in `cancel_all_dead`."""
+        request = queues_pb2.RetryJobsRequest(queue=self.name, **_select_dead(if_at_most))
         return self._change(self._service.RetryJobs, request, timeout)
 
     def _change(
         self, method: Any, request: queues_pb2.CancelJobsRequest | queues_pb2.RetryJobsRequest, timeout: float | None
     ) -> int:
-        if not request.indexes and not request.all_dead:
+        selects_dead = request.all_dead or request.HasField("all_dead_if_at_most")
+        if not (request.indexes or request.in_state.indexes or selects_dead):
             return 0
         return int(self._connection.request(method, request, timeout).count)
+
+
+def _select_jobs(indexes: Collection[int], if_state: JobState | None) -> dict[str, Any]:
+    """The field of a cancellation or a retry that selects these jobs."""
+    checked, state = _validate.indexes("indexes", indexes), _validate.choice("if_state", if_state, JOB_STATES)
+    return {"indexes": checked} if state is None else {"in_state": queues_pb2.JobsInState(indexes=checked, state=state)}
+
+
+def _select_dead(if_at_most: int | None) -> dict[str, Any]:
+    """The field of a cancellation or a retry that selects all dead letters."""
+    if if_at_most is None:
+        return {"all_dead": True}
+    return {"all_dead_if_at_most": _validate.integer("if_at_most", if_at_most)}
 
 
 def list_queues(connection: Connection, consistency: Consistency, timeout: float | None) -> list[QueueInfo]:

@@ -240,6 +240,9 @@ def _describe(error: BaseException) -> str:
     name, message = type(error).__name__, str(error)
     if isinstance(error, PermanentError):
         return message or name
+    if isinstance(error, BaseExceptionGroup):
+        # The message of a group, such as "unhandled errors in a TaskGroup", does not say what has failed.
+        return f"{_describe(error.exceptions[0])}\nin {name}: {message}"
     frames = [
         f"{PurePath(frame.f_code.co_filename).name}:{line} in {frame.f_code.co_name}"
         for frame, line in traceback.walk_tb(error.__traceback__)

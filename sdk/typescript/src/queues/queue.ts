@@ -109,6 +109,18 @@ export interface QueueInfo {
   recordLimit: number;
 }
 
+/** The options of `Queue.cancel` and `Queue.retry`. */
+export interface ChangeJobsOptions extends RequestOptions {
+  /** Change only those of the jobs that are in this state. The log checks that as it changes them. */
+  ifState?: JobState | undefined;
+}
+
+/** The options of `Queue.cancelAllDead` and `Queue.retryAllDead`. */
+export interface AllDeadOptions extends RequestOptions {
+  /** Fail with `CONFLICT/QUEUE`, and change nothing, if the queue has more dead letters than this. */
+  ifAtMost?: number | undefined;
+}
+
 /** The options of `Queue.jobs`. The timeout applies to each page. */
 export interface ListJobsOptions extends ConsistencyOptions {
   /** List only the jobs in this state. */
@@ -155,6 +167,8 @@ const CONFIG_OPTIONS = {
 };
 const CREATE_OPTIONS = { ...CONFIG_OPTIONS, after: validate.integer };
 const UPDATE_OPTIONS = { ...CREATE_OPTIONS, query: validateQuery };
+const CHANGE_OPTIONS = { ...REQUEST_OPTIONS, ifState: validate.enumeration(JOB_STATES) };
+const ALL_DEAD_OPTIONS = { ...REQUEST_OPTIONS, ifAtMost: validate.integer };
 const LIST_OPTIONS = {
   ...CONSISTENCY_OPTIONS,
   state: validate.enumeration(JOB_STATES),
@@ -351,35 +365,40 @@ export class Queue extends QueueSet {
    * Cancels the unfinished jobs and dead letters at these indexes (at most 1,000). A running job loses its lease, which its handler
    * learns at the next extension. Resolves to the number that the last attempt of this request changed.
    */
-  cancel(indexes: readonly number[], options?: RequestOptions): Promise<number> {
+  cancel(indexes: readonly number[], options?: ChangeJobsOptions): Promise<number> {
     return this.#change("Queues/CancelJobs", indexes, options);
   }
 
   /** Removes all dead letters, so that they no longer hold back trimming. Resolves to their number. */
-  async cancelAllDead(options?: RequestOptions): Promise<number> {
-    const checked = validate.options(options, REQUEST_OPTIONS);
-    return (await this.#channel.request("Queues/CancelJobs", { queue: this.name, allDead: true }, checked)).count ?? 0;
+  cancelAllDead(options?: AllDeadOptions): Promise<number> {
+    return this.#changeAllDead("Queues/CancelJobs", options);
   }
 
   /**
    * Makes the scheduled, retrying and dead jobs at these indexes (at most 1,000) available now. A dead one starts again with no
    * attempts counted. Resolves to their number, as `cancel` does.
    */
-  retry(indexes: readonly number[], options?: RequestOptions): Promise<number> {
+  retry(indexes: readonly number[], options?: ChangeJobsOptions): Promise<number> {
     return this.#change("Queues/RetryJobs", indexes, options);
   }
 
   /** Like `retry`, for all dead letters. */
-  async retryAllDead(options?: RequestOptions): Promise<number> {
-    const checked = validate.options(options, REQUEST_OPTIONS);
-    return (await this.#channel.request("Queues/RetryJobs", { queue: this.name, allDead: true }, checked)).count ?? 0;
+  retryAllDead(options?: AllDeadOptions): Promise<number> {
+    return this.#changeAllDead("Queues/RetryJobs", options);
   }
 
   async #change(method: "Queues/CancelJobs" | "Queues/RetryJobs", given: unknown, options: unknown): Promise<number> {
     const indexes = validateIndexes(given, "indexes");
-    const checked = validate.options(options, REQUEST_OPTIONS);
+    const { ifState: state, ...rest } = validate.options(options, CHANGE_OPTIONS);
     if (indexes.length === 0) return 0;
-    return (await this.#channel.request(method, { queue: this.name, indexes }, checked)).count ?? 0;
+    const selection = state === undefined ? { indexes } : { inState: { indexes, state } };
+    return (await this.#channel.request(method, { queue: this.name, ...selection }, rest)).count ?? 0;
+  }
+
+  async #changeAllDead(method: "Queues/CancelJobs" | "Queues/RetryJobs", options: unknown): Promise<number> {
+    const { ifAtMost, ...rest } = validate.options(options, ALL_DEAD_OPTIONS);
+    const selection = ifAtMost === undefined ? { allDead: true } : { allDeadIfAtMost: Math.min(ifAtMost, 2 ** 32 - 1) };
+    return (await this.#channel.request(method, { queue: this.name, ...selection }, rest)).count ?? 0;
   }
 }
 

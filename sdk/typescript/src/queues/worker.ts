@@ -209,6 +209,9 @@ export class Worker {
 /** Adds the name of an error to its message, and the innermost frame of its stack. */
 function withOrigin(thrown: unknown, message: string): string {
   if (!(thrown instanceof Error) || thrown instanceof PermanentError) return message;
+  // The message of an AggregateError does not say what has failed, and is often empty.
+  const member: unknown = thrown instanceof AggregateError ? thrown.errors[0] : undefined;
+  if (member instanceof Error && member !== thrown) return `${member.name}: ${messageOf(member)}\nin ${thrown.name}: ${message}`;
   const frame = /^ +(at .*)$/m.exec(String(thrown.stack))?.[1];
   return `${thrown.name}: ${message}${frame ? `\n${frame}` : ""}`;
 }
