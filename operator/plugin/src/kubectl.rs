@@ -104,6 +104,27 @@ impl Kubectl {
         .collect()
     }
 
+    /// The words that begin a kubectl command for the same cluster in another terminal, which may have another directory
+    /// and no `KUBECONFIG`.
+    pub(super) fn portable_command(&self, namespace: &str) -> std::io::Result<Vec<String>> {
+        let mut words = Vec::new();
+        if let Some(list) = std::env::var_os("KUBECONFIG").filter(|_| self.kubeconfig.is_none()) {
+            let files = std::env::split_paths(&list).filter(|path| !path.as_os_str().is_empty());
+            let files = files.map(std::path::absolute).collect::<std::io::Result<Vec<_>>>()?;
+            let list = std::env::join_paths(files).map_err(std::io::Error::other)?;
+            words.extend(["env".to_owned(), format!("KUBECONFIG={}", list.display())]);
+        }
+        let kubeconfig = self.kubeconfig.as_ref().map(std::path::absolute).transpose()?;
+        let portable = Kubectl {
+            namespace: Some(namespace.to_owned()),
+            context: self.context.clone(),
+            kubeconfig: kubeconfig.map(|path| path.display().to_string()),
+        };
+        words.push("kubectl".to_owned());
+        words.extend(portable.flags());
+        Ok(words)
+    }
+
     /// Runs a kubectl command, and returns its output.
     ///
     /// # Errors

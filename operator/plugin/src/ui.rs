@@ -57,6 +57,11 @@ impl Ui {
         let backend = Arc::new(PodBackend {
             title: format!("{namespace}/{}", self.cluster.name),
             cluster: self.cluster.clone(),
+            kubectl_command: self
+                .cluster
+                .kubectl
+                .portable_command(namespace)
+                .map_err(|error| PluginError::Rejected(error.to_string()))?,
             actor: self.allow_actions.then(|| self.user_name()).transpose()?,
             pods: Arc::new(Mutex::new(pods)),
         });
@@ -81,6 +86,8 @@ struct PodBackend {
     title: String,
     actor: Option<String>,
     cluster: Cluster,
+    /// The beginning of the commands that the page offers to copy.
+    kubectl_command: Vec<String>,
     pods: Arc<Mutex<PodList>>,
 }
 
@@ -109,8 +116,7 @@ impl Backend for PodBackend {
             });
         }
         let member = |name: &String| {
-            let mut command = vec!["kubectl".to_owned()];
-            command.extend(self.cluster.kubectl.flags());
+            let mut command = self.kubectl_command.clone();
             command.extend(["exec", name.as_str(), "-c", CONTAINER, "--", "synod"].map(str::to_owned));
             Member { name: name.clone(), has_metrics: true, command, faults: None }
         };

@@ -5,7 +5,7 @@ use super::stop_signal;
 use async_trait::async_trait;
 use clap::Args;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_api::proxy::{self, EndpointSource, Upstream};
@@ -83,6 +83,11 @@ impl Backend for SocketBackend {
     }
 }
 
+/// An argument of `env`. The path is absolute, because the user may paste the command in any directory.
+fn assign_path(variable: &str, path: &Path) -> io::Result<String> {
+    Ok(format!("{variable}={}", std::path::absolute(path)?.display()))
+}
+
 pub(super) async fn run(Options { socket, port, metrics }: Options) -> anyhow::Result<()> {
     let client = socket.client(CHECK_TIMEOUT)?;
     // The status, because the page is also for a member that is not active. Only a read checks --log-id.
@@ -94,14 +99,14 @@ pub(super) async fn run(Options { socket, port, metrics }: Options) -> anyhow::R
     client.close().await;
     let server = Server::bind(port.unwrap_or(0)).await?;
     let (token_file, ca_file) = socket.credential_files();
-    let assign = |name: &str, path: &PathBuf| format!("{name}={}", path.display());
     let mut command = vec!["env".to_owned()];
     match socket.target() {
-        Target::Socket(path) => command.push(assign("SYNOD_SOCKET", &path)),
+        Target::Socket(path) => command.push(assign_path("SYNOD_SOCKET", &path)?),
         Target::Endpoint(endpoint) => {
             command.push(format!("SYNOD_ENDPOINT={endpoint}"));
-            command.extend(token_file.iter().map(|path| assign("SYNOD_TOKEN_FILE", path)));
-            command.extend(ca_file.iter().map(|path| assign("SYNOD_CA_FILE", path)));
+            command
+                .extend(token_file.as_ref().map(|path| assign_path("SYNOD_TOKEN_FILE", path)).transpose()?);
+            command.extend(ca_file.as_ref().map(|path| assign_path("SYNOD_CA_FILE", path)).transpose()?);
         }
     }
     command.push("synod".to_owned());
