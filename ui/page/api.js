@@ -3,6 +3,8 @@
 import { url } from "./dom.js";
 
 const TOKEN_KEY = "synod-token";
+/** Without a quorum a change waits, and the user should learn of that soon. */
+const WRITE_TIMEOUT_MS = 5_000;
 
 /**
  * Takes the token out of the address, so that a copied link does not contain it. Any site can link to a wrong token, so it stays in
@@ -15,7 +17,7 @@ export function takeToken() {
   history.replaceState(null, "", location.pathname + location.search);
 }
 
-/** Returns the JSON of a response. An error has the HTTP `status`, and the member's `reason` if it gave one. */
+/** Returns the JSON of a response. An error has the HTTP `status`, and the member's `reason`, `resource` and `outcome` if it gave them. */
 async function request(method, path, { signal, body, logId } = {}) {
   const offered = sessionStorage.getItem(TOKEN_KEY);
   const headers = { authorization: `Bearer ${offered ?? localStorage.getItem(TOKEN_KEY)}` };
@@ -28,17 +30,34 @@ async function request(method, path, { signal, body, logId } = {}) {
   if (response.status === 204) return null;
   if (response.ok) return response.json();
   const problem = await response.json().catch(() => ({}));
-  throw Object.assign(new Error(problem.detail ?? response.statusText), { status: response.status, reason: problem.reason });
+  const { detail = response.statusText, reason, resource, outcome } = problem;
+  throw Object.assign(new Error(detail), { status: response.status, reason, resource, outcome });
 }
 
 export const getCluster = () => request("GET", "/api/cluster");
 
 export const injectFault = (member, fault) => request("POST", `/api/members/${member}/faults/${fault}`);
 
-/** Only a server that allows actions has these routes. A member of another log than `logId` rejects the request. */
-export const postToMember = (member, logId, path, parameters, body) =>
-  request("POST", url(`/api/members/${member}/v1/${path}`, parameters), { body: JSON.stringify(body), logId });
+/** Only a failed append says its outcome. Any other change that a member has received may be chosen after its error. */
+function mayTakeEffect({ outcome, status }) {
+  if (outcome) return outcome === "UNKNOWN";
+  // With 502, this page's server could not connect to the member.
+  return !status || (status >= 500 && status !== 502);
+}
 
-/** Reads what a member has applied, which also works without a leader. */
+/**
+ * Only a server that allows actions has these routes. A member of another log than `logId` rejects the request. An error has
+ * `isUnknown` if the change may have been made, or may still be.
+ */
+export async function postToMember(member, logId, path, parameters, body) {
+  try {
+    const target = url(`/api/members/${member}/${path}`, { ...parameters, timeout_ms: WRITE_TIMEOUT_MS });
+    return await request("POST", target, { body: JSON.stringify(body), logId });
+  } catch (error) {
+    throw Object.assign(error, { isUnknown: mayTakeEffect(error) });
+  }
+}
+
+/** Reads what a member has applied, which also works without a leader. `parameters` is null for a route that takes none. */
 export const getFromMember = (member, path, parameters, signal) =>
-  request("GET", url(`/api/members/${member}/v1/${path}`, { ...parameters, consistency: "sequential" }), { signal });
+  request("GET", url(`/api/members/${member}/${path}`, parameters ? { ...parameters, consistency: "sequential" } : {}), { signal });

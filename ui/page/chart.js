@@ -1,7 +1,7 @@
 // A live time series chart, drawn by uPlot.
 
-import { element, render } from "./dom.js";
-import { clock, printable } from "./format.js";
+import { element, time, useEffect, useRef, useState } from "./dom.js";
+import { printable, timeParts } from "./format.js";
 
 // They have enough contrast in both themes. style.css has the same ones for the legend.
 const COLORS = ["#5b74f2", "#14a89a", "#e8912d", "#c75bd6", "#e5566d", "#3aa5e0", "#8aa629"];
@@ -16,56 +16,74 @@ const MIN_SPAN_SECONDS = 15;
 /** A longer time without a sample is drawn as a gap. */
 const GAP_SECONDS = 5;
 
-export class Chart {
-  #plot = null;
-  #names = [];
+/**
+ * Shows the last `seconds` of the series `names`, whose values are in `point[field]` of the `points`. `format` turns a value into
+ * text, and the y axis reaches at least to `minimum`. `marks` are times that get a vertical line, and `message` is shown if there is
+ * no value.
+ */
+export function Chart({ title, note, points, field, names, seconds = 60, marks = [], message, ...style }) {
+  const [canvas, plot] = [useRef(null), useRef(null)];
+  const [cursor, setCursor] = useState(null);
+  const now = Date.now() / 1000;
+  const data = columnsOf(points.filter((point) => point.time >= now - seconds - GAP_SECONDS), field, names);
+  // The shortest range grows with the timeline, so that a page that was just opened is not almost blank.
+  const span = seconds > 60 ? seconds : Math.min(seconds, Math.max(MIN_SPAN_SECONDS, now - (points[0]?.time ?? now)));
+  useEffect(() => {
+    plot.current = new Plot(canvas.current, names, style, setCursor);
+    return () => plot.current.destroy();
+  }, [JSON.stringify(names)]);
+  useEffect(() => plot.current.draw(data, [now - span, now], marks), [points.at(-1), JSON.stringify(names), seconds]);
+
+  // The legend has the values under the pointer, or else the newest.
+  const position = cursor ?? data[0].length - 1;
+  const legend = (name, series) =>
+    element(`span.series.color-${series % COLORS.length}`, {}, element("span", {}, printable(name)), element("b", {}, style.format(data[series + 1][position])));
+  const isBlank = data.slice(1).every((values) => values.every((value) => value === null));
+  return element("section.card.chart", { "data-chart": title },
+    element("header", {}, element("h2", {}, title), element("span.note", {}, note)),
+    element("div.plot", {}, element("div", { ref: canvas }), element("p.message", {}, isBlank && message && element("span", {}, message))),
+    element("div.legend", {}, names.map(legend),
+      element("span.when", {}, cursor === null ? `Times in ${timeParts(now * 1000).zone}` : time(data[0][position] * 1000))));
+}
+
+/** Returns the times and each series as a list, as uPlot takes them. */
+function columnsOf(points, field, names) {
+  const data = [[], ...names.map(() => [])];
+  const add = (time, values) => {
+    data[0].push(time);
+    names.forEach((name, series) => data[series + 1].push(Number.isFinite(values[name]) ? values[name] : null));
+  };
+  for (const point of points) {
+    if (point.time - data[0].at(-1) > GAP_SECONDS) add(point.time - 1, {});
+    add(point.time, point[field]);
+  }
+  return data;
+}
+
+/** The canvas of a chart. uPlot owns its elements, and Preact leaves them alone. */
+class Plot {
+  #plot;
+  #canvas;
+  #names;
   #window = [0, 1];
   #marks = [];
-  #canvas = element("div.plot");
-  #legend = element("div.legend");
-  #message = element("p.message");
-  #observer = new ResizeObserver(() => this.#plot?.setSize(this.#size()));
+  #observer = new ResizeObserver(() => this.#plot.setSize(this.#size()));
 
-  /** `format` turns a value into text. The y axis reaches at least to `minimum`. */
-  constructor({ title, note, format, minimum, isFilled = false, isLogarithmic = false }) {
-    Object.assign(this, { format, minimum, isFilled, isLogarithmic });
-    this.#canvas.append(this.#message);
-    this.element = element("section.card.chart", { "data-chart": title },
-      element("header", {}, element("h2", {}, title), element("span.note", {}, note)), this.#canvas, this.#legend);
-    this.#observer.observe(this.#canvas);
+  constructor(canvas, names, { format, minimum, isFilled = false, isLogarithmic = false }, onCursor) {
+    Object.assign(this, { format, minimum, isFilled, isLogarithmic, onCursor });
+    [this.#canvas, this.#names] = [canvas, names];
+    this.#plot = new uPlot(this.#options(), [[], ...names.map(() => [])], canvas);
+    this.#observer.observe(canvas);
   }
 
-  /**
-   * Draws the last `seconds` of the series `names`, whose values are in `point[key]`. `marks` are times that get a vertical
-   * line, and `message` is shown if there is no value.
-   */
-  draw(points, key, names, { seconds, marks = [], message = "" }) {
-    const now = Date.now() / 1000;
-    // The shortest range grows with the timeline, so that a page that was just opened is not almost blank.
-    const span = seconds > 60 ? seconds : Math.min(seconds, Math.max(MIN_SPAN_SECONDS, now - (points[0]?.time ?? now)));
-    [this.#window, this.#marks] = [[now - span, now], marks];
-    const data = [[], ...names.map(() => [])];
-    const add = (time, values) => {
-      data[0].push(time);
-      names.forEach((name, series) => data[series + 1].push(Number.isFinite(values[name]) ? values[name] : null));
-    };
-    for (const point of points.filter(({ time }) => time >= now - seconds - GAP_SECONDS)) {
-      if (point.time - data[0].at(-1) > GAP_SECONDS) add(point.time - 1, {});
-      add(point.time, point[key]);
-    }
-    if (!this.#plot || JSON.stringify(names) !== JSON.stringify(this.#names)) {
-      this.#plot?.destroy();
-      this.#names = names;
-      this.#plot = new uPlot(this.#options(), data, this.#canvas);
-    }
+  draw(data, window, marks) {
+    [this.#window, this.#marks] = [window, marks];
     this.#plot.setData(data);
-    render(this.#message, data.slice(1).some((values) => values.some((value) => value !== null)) ? null : message && element("span", {}, message));
-    this.#drawLegend(this.#plot);
   }
 
   destroy() {
     this.#observer.disconnect();
-    this.#plot?.destroy();
+    this.#plot.destroy();
   }
 
   #size() {
@@ -90,21 +108,12 @@ export class Chart {
       cursor: { y: false, drag: { x: false, y: false }, sync: { key: "time" } },
       scales: { x: { range: () => this.#window }, y: this.isLogarithmic ? logarithmic : linear },
       axes: [
-        { ...AXIS, grid: GRID, size: 26, space: 90, values: (_, times) => times.map((time) => clock(time * 1000)) },
+        { ...AXIS, grid: GRID, size: 26, space: 90, values: (_, times) => times.map((time) => timeParts(time * 1000).clock) },
         { ...AXIS, grid: GRID, size: 62, space: 34, values: (_, values) => values.map(this.format), ...(this.isLogarithmic && POWERS_OF_TEN) },
       ],
       series: [{}, ...series],
-      hooks: { setCursor: [(plot) => this.#drawLegend(plot)], draw: [(plot) => this.#drawMarks(plot)] },
+      hooks: { setCursor: [(plot) => this.onCursor(plot.cursor.idx ?? null)], draw: [(plot) => this.#drawMarks(plot)] },
     };
-  }
-
-  /** Shows the values under the pointer, or else the newest. */
-  #drawLegend({ data, cursor }) {
-    const position = cursor.idx ?? data[0].length - 1;
-    const item = (name, series) =>
-      element(`span.series.color-${series % COLORS.length}`, {},
-        element("span", {}, printable(name)), element("b", {}, this.format(data[series + 1][position])));
-    render(this.#legend, this.#names.map(item), Number.isInteger(cursor.idx) && element("time", {}, clock(data[0][position] * 1000)));
   }
 
   #drawMarks(plot) {

@@ -1,6 +1,6 @@
 // The state of the cluster, derived from the samples of its members, and its timeline since the page was opened.
 
-import { getCluster, getFromMember } from "./api.js";
+import { getCluster, getFromMember, postToMember } from "./api.js";
 
 /** The longest range of a chart. */
 export const TIMELINE_SECONDS = 900;
@@ -12,6 +12,7 @@ const SILENCE_MS = 1_500;
 /** The requests that append, as the metrics label them. */
 const APPEND_SERIES = /^synod_request_seconds_(sum|count|bucket)\{(?:le="([^"]+)",)?method="(?:Log\.Append|Log\.AppendStream \(one append\)|POST \/v1\/(?:entries|streams\/\{stream\}))"\}$/;
 
+/** @type {Record<string, any>} */
 export const cluster = {
   title: "",
   /** The user as whom the page may act, outside a dev cluster. */
@@ -26,6 +27,8 @@ export const cluster = {
   /** Whether the log id has changed since the page was opened. */
   isNewLog: false,
   lastIndex: null,
+  /** When the reference member was last known to have current data, in milliseconds since 1970. */
+  currentAt: null,
   /** Oldest first: {time, rate, latency, lag, sync}. The time is in seconds; the others are values by series. */
   timeline: [],
   /** Newest first: {time, text, tone, isElection}. */
@@ -52,11 +55,30 @@ export async function read(path, parameters, signal) {
   }
 }
 
+/** Sends a change to the reference member, for the log `logId` only. */
+export async function write(logId, path, parameters, body) {
+  if (!cluster.reference) throw new Error("No member responds.");
+  return postToMember(cluster.reference.source, logId, path, parameters, body);
+}
+
+/** Why the data that the page reads may be older than the log's; null if there is no such reason. */
+export function staleness() {
+  const { reference, leader, members } = cluster;
+  if (!reference) return members.some((member) => member.isConnecting) ? null : "No member responds.";
+  if (isCutOff(reference)) return `This page reads from ${reference.name}, which is cut off from a quorum of the members.`;
+  if (!leader || reference.status.unreachable_leader) return `This page reads from ${reference.name}, which reaches no leader.`;
+  if (reference.status.behind || !reference.status.ready) return `This page reads from ${reference.name}, which has not caught up.`;
+  return null;
+}
+
+export const isCurrent = () => Boolean(cluster.reference) && !staleness();
+
 /** Returns [text, tone] for the whole cluster. */
 export function health() {
   if (cluster.error) return ["Disconnected", "bad"];
   if (cluster.members.some((member) => member.isConnecting) && !cluster.leader) return ["Connecting", ""];
   if (!cluster.reference) return ["Unreachable", "bad"];
+  if (seemsCutOff(cluster.reference)) return ["Cut off", "bad"];
   if (!cluster.leader) return ["No leader", "bad"];
   return cluster.members.some((member) => member.problem) ? ["Degraded", "warning"] : ["Healthy", "good"];
 }
@@ -75,8 +97,8 @@ export async function refresh() {
   const responding = members.filter((member) => member.isUp && member.status.cluster_id);
   // A leader that was cut off may not know yet that it was replaced.
   const epoch = Math.max(...responding.map((member) => member.status.fencing_epoch));
-  const leads = (member) => member.role === "leader" && member.status.fencing_epoch === epoch;
-  const reference = responding.find(leads) ?? responding.toSorted((a, b) => b.lastIndex - a.lastIndex)[0] ?? null;
+  const leads = (member) => member.role === "leader" && member.status.fencing_epoch === epoch && !isCutOff(member);
+  const reference = responding.find(leads) ?? responding.toSorted((a, b) => isCutOff(a) - isCutOff(b) || b.lastIndex - a.lastIndex)[0] ?? null;
   // Members without a source: all others for `synod ui`, and on Kubernetes those that have no pod.
   members.push(...peersOf(reference).filter((peer) => !members.some(({ name }) => name === peer.name)));
   members.sort((a, b) => a.name.localeCompare(b.name, "en", { numeric: true }));
@@ -87,7 +109,7 @@ export async function refresh() {
   Object.assign(cluster, { title: report.title, actor: report.actor, error: null, members, leader, reference, logId, lastIndex });
   for (const member of members.filter((member) => member.status?.cluster_id)) {
     // Without the leader's last index, a member would only be compared with itself.
-    member.lag = leader && !leader.source ? null : Math.max(0, lastIndex - member.lastIndex);
+    member.lag = !leader?.source ? null : Math.max(0, lastIndex - member.lastIndex);
     member.problem ??= replicationProblem(member);
     if (isLinkBroken(member)) member.detail = `${member.name} cannot reach the leader ${nameOf(member.status.unreachable_leader, member.status)}`;
   }
@@ -100,6 +122,7 @@ export async function refresh() {
     referenceChange.abort();
     referenceChange = new AbortController();
   }
+  if (isCurrent()) cluster.currentAt = Date.now();
   recordEvents(previous);
   if (Date.now() / 1000 - (cluster.timeline.at(-1)?.time ?? 0) >= MIN_POINT_SECONDS) {
     recordPoint(baseline);
@@ -139,12 +162,24 @@ function isLinkBroken({ isUp, status: { unreachable_leader: leader } }) {
   return isUp && Boolean(leader) && !cluster.members.some((other) => other.id === leader && other.source && !other.isUp);
 }
 
+/** Whether a member's own links reach too few voters for a quorum. It then learns of no change, whatever role it claims. */
+function isCutOff({ status }) {
+  const voters = status.configuration?.members.filter(({ voter }) => voter) ?? [];
+  const isReached = ({ member }) => member === status.member || status.peers.some((peer) => peer.member === member && peer.connected);
+  return voters.length > 0 && voters.filter(isReached).length <= voters.length / 2;
+}
+
+/** Whether the page blames a member's links. If it sees that the others are down, they have failed, and not the links. */
+const seemsCutOff = (member) => isCutOff(member) && !cluster.members.some((other) => other.source && !other.isUp);
+
 function replicationProblem(member) {
-  if (member.faults?.is_cut) return "Cut off";
+  if (member.faults?.is_cut || seemsCutOff(member)) return "Cut off";
+  if (isCutOff(member)) return "No quorum";
   if (isLinkBroken(member)) return "No link to the leader";
   const peer = cluster.leader?.status?.peers.find((peer) => peer.member === member.id);
   if (peer && !peer.connected) return "Disconnected";
-  return member.status.behind ? "Behind" : null;
+  if (member.status.behind) return "Behind";
+  return cluster.leader ? null : "No leader";
 }
 
 /** The other members, as one member sees them. */
@@ -179,12 +214,14 @@ function recordEvents(previous) {
   for (const member of cluster.members) {
     const before = previous.members.find(({ name }) => name === member.name);
     if (!before || before.isConnecting || before.problem === member.problem) continue;
+    // An election has its own events, and is no fault of each member.
+    if ([before.problem, member.problem].every((problem) => !problem || problem === "No leader")) continue;
     if (member.problem) add(`${member.name}: ${member.problem.toLowerCase()}`, "bad");
     else add(`${member.name} is healthy again`, "good");
   }
   // While no member responds, the leader is unknown: it may not have changed.
   const leadership = cluster.leader ? `${cluster.leader.id} ${cluster.reference.status.fencing_epoch}` : "none";
-  const isKnown = cluster.leader || hasLostLeader(previous);
+  const isKnown = cluster.leader || (cluster.reference && hasLostLeader(previous) && !seemsCutOff(cluster.reference));
   if (cluster.reference && isKnown && leadership !== knownLeadership) {
     knownLeadership = leadership;
     if (!cluster.leader) add("There is no leader", "warning");
@@ -196,7 +233,7 @@ function recordEvents(previous) {
 
 function recordPoint(previous) {
   const point = { time: Date.now() / 1000, rate: {}, latency: {}, lag: {}, sync: {} };
-  if (cluster.reference && previous.reference && cluster.logId === previous.logId) {
+  if (cluster.reference && !seemsCutOff(cluster.reference) && previous.reference && cluster.logId === previous.logId) {
     const seconds = cluster.reference.sampleTime - previous.reference.sampleTime;
     // Without a new sample the rate is unknown, not zero.
     point.rate = seconds > 0 ? { Entries: (cluster.lastIndex - previous.lastIndex) / seconds } : cluster.timeline.at(-1).rate;

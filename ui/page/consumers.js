@@ -1,36 +1,39 @@
-// Consumers and their lag.
+// Consumers and their lag. The URL has a `filter` of names, and the name `after` which the page begins.
 
 import { Chart } from "./chart.js";
 import { addPoint, read } from "./cluster.js";
-import { badge, element, emptyState, meter, notice, panel, render, table, url } from "./dom.js";
+import { badge, element, emptyState, meter, panel, url } from "./dom.js";
 import { compact, count, duration, printable } from "./format.js";
+import { filterField, isNarrowed, list, pager, slicePage } from "./list.js";
+import { loaded, usePoll } from "./polling.js";
 
 const CHART_SERIES = 6;
+const POLL_MS = 1_000;
+const COLUMNS = ["Name", "Position.number", "Lag.number", "Progress.progress", "Expires when idle for.number"];
 
-export function consumers(root) {
-  const list = element("div");
-  const chart = new Chart({ title: "Consumer lag", note: `entries; the ${CHART_SERIES} largest`, format: compact, minimum: 4 });
-  const timeline = [];
-  chart.element.hidden = true;
-  root.append(list, chart.element);
+/** Returns the member's response, and the `timeline` of the largest lags since the view was opened. */
+async function readConsumers(signal, { timeline = [] } = {}) {
+  const response = await read("v1/consumers", {}, signal);
+  const largest = response.consumers.toSorted((a, b) => b.lag - a.lag).slice(0, CHART_SERIES);
+  addPoint(timeline, { time: Date.now() / 1000, lag: Object.fromEntries(largest.map(({ name, lag }) => [name, lag])) });
+  return { ...response, timeline };
+}
 
-  async function poll(signal) {
-    const response = await read("consumers", {}, signal).catch((error) => error);
-    if (signal.aborted) return;
-    if (response instanceof Error) return render(list, panel("Consumers", null, notice(response.message)));
-    const { consumers } = response;
-    render(list, panel("Consumers", "Retention keeps the entries after a consumer's position",
-      consumers.length
-        ? table("consumers", ["Name", "Position.number", "Lag.number", "Progress.progress", "Expires when idle for.number"], consumers.map((consumer) => row(consumer, response)))
-        : emptyState("There are no consumers", "Register one with ", element("code", {}, "synod consumer register NAME"),
-          ". On a client port, only those that your grant covers are listed.")));
-    const largest = consumers.toSorted((a, b) => b.lag - a.lag).slice(0, CHART_SERIES);
-    addPoint(timeline, { time: Date.now() / 1000, lag: Object.fromEntries(largest.map(({ name, lag }) => [name, lag])) });
-    chart.element.hidden = !consumers.length;
-    chart.draw(timeline, "lag", largest.map(({ name }) => name).sort(), { seconds: 60 });
-  }
-
-  return { show: (_, signal) => poll(signal), poll, destroy: () => chart.destroy() };
+export function Consumers({ parameters }) {
+  const polled = usePoll([], POLL_MS, readConsumers);
+  const { consumers = [], timeline } = polled.data ?? {};
+  const { items, next } = slicePage(consumers, parameters);
+  const empty = isNarrowed(parameters) ? emptyState("No consumer matches")
+    : emptyState("There are no consumers", "Register one with ", element("code", {}, "synod consumer register NAME"),
+      ". On a client port, only those that your grant covers are listed.");
+  return [
+    panel("Consumers", ["Retention keeps the entries after a consumer's position", filterField("Name contains", parameters), pager(next)],
+      loaded(polled, (bounds) => list({ name: "consumers", columns: COLUMNS, items, row: (consumer) => row(consumer, bounds), empty }))),
+    consumers.length > 0 && element(Chart, {
+      title: "Consumer lag", note: `entries; the ${CHART_SERIES} largest`, format: compact, minimum: 4,
+      points: timeline, field: "lag", names: Object.keys(timeline.at(-1).lag).sort(),
+    }),
+  ];
 }
 
 function row({ name, index, lag, expiry_ms: expiry }, { first_index: first, last_index: last }) {

@@ -21,7 +21,7 @@ export async function scan({ filter, from, until, reverse, limit = PAGE_ENTRIES 
   for (let request = 0; request < PAGE_REQUESTS; request++) {
     if (!isInRange(next) || entries.length >= limit || characters >= PAGE_CHARACTERS) break;
     const most = Math.min(limit - entries.length, Math.abs(until - next) + 1);
-    const page = await read("entries", { ...filter, mode: "events", from: next, reverse, limit: most, max_bytes: 1 << 20, retained_only: true }, signal);
+    const page = await read("v1/entries", { ...filter, mode: "events", from: next, reverse, limit: most, max_bytes: 1 << 20, retained_only: true }, signal);
     entries.push(...page.entries.filter((entry) => isInRange(entry.index)));
     characters += page.entries.reduce((sum, entry) => sum + payloadLength(entry), 0);
     next = page.next;
@@ -36,11 +36,11 @@ export function firstPage(entries) {
   return entries.slice(0, PAGE_ENTRIES).filter(fits);
 }
 
-const firstFrom = (from, signal) => read("entries", { from, limit: 1, retained_only: true }, signal);
+const firstFrom = (from, signal) => read("v1/entries", { from, limit: 1, retained_only: true }, signal);
 
 /** Returns the range of the log. Retention rules may keep entries from before what the default retention has removed. */
 export async function readBounds(signal) {
-  const bounds = await read("tail", {}, signal);
+  const bounds = await read("v1/tail", {}, signal);
   if (bounds.first_index === 1) return bounds;
   const { entries, next } = await firstFrom(1, signal);
   return { ...bounds, first_index: Math.min(entries[0]?.index ?? next, bounds.first_index) };

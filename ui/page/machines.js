@@ -1,8 +1,10 @@
 // Replicated state machines and their replicas.
 
 import { read } from "./cluster.js";
-import { badge, element, emptyState, facts, notice, panel, render, table, url } from "./dom.js";
+import { badge, chip, element, emptyState, facts, notice, panel, queryChips, queryUrl } from "./dom.js";
 import { bytes, count, duration, printable } from "./format.js";
+import { list } from "./list.js";
+import { loaded, usePoll } from "./polling.js";
 
 /**
  * @typedef {{ types: string[], tags: string[], categories: string[] }} QueryItem
@@ -23,49 +25,38 @@ import { bytes, count, duration, printable } from "./format.js";
 const TONES = new Map([["stopped", "bad"], ["differs", "warning"], ["unverified", ""], ["agreed", "good"]]);
 const STATES = [...TONES.keys()];
 
-/** @param {HTMLElement} root */
-export function machines(root) {
-  /** @param {AbortSignal} signal */
-  async function poll(signal) {
-    const response = await read("machines", {}, signal).catch((error) => error);
-    if (signal.aborted) return;
-    if (response instanceof Error) return render(root, panel("Machines", null, notice(response.message)));
-    if (response.unchecked) return render(root, panel("Machines", null, notice(response.unchecked, "warning")), response.machines.map(machinePanel));
-    if (response.machines.length) return render(root, response.machines.map(machinePanel));
-    render(root, panel("Machines", null, emptyState("There are no state machines",
-      "An application registers one when it starts a replica. On a client port, only those that your grant covers are listed.")));
-  }
+const POLL_MS = 2_000;
+const COLUMNS = ["Pod", "Release", "Lag.number", "State", "Reason"];
 
-  return { show: (/** @type {URLSearchParams} */ _, /** @type {AbortSignal} */ signal) => poll(signal), poll, pollMs: 2_000 };
+export function Machines() {
+  return loaded(usePoll([], POLL_MS, (signal) => read("v1/machines", {}, signal)), machinePanels);
+}
+
+/** @param {{ machines: Machine[], unchecked?: string }} response */
+function machinePanels({ machines, unchecked }) {
+  const none = emptyState("There are no state machines",
+    "An application registers one when it starts a replica. On a client port, only those that your grant covers are listed.");
+  return element("div.stack", {},
+    (unchecked || !machines.length) && panel("Machines", null, unchecked ? notice(unchecked, "warning") : none),
+    machines.map(machinePanel));
 }
 
 /** @param {Machine} machine */
 function machinePanel(machine) {
-  const items = machine.query?.items ?? [];
-  const filter = items.length > 1 ? { query: JSON.stringify(machine.query) } : items[0];
   const replicas = machine.replicas.toSorted((a, b) => STATES.indexOf(a.state ?? "") - STATES.indexOf(b.state ?? ""));
-  return panel(printable(machine.name), element("a", { href: url("/entries", filter) }, "Show its commands"),
+  return panel(printable(machine.name), element("a", { href: queryUrl(machine.query) }, "Show its commands"),
     facts([
-      ["Commands", items.length ? items.map(queryItem) : "All entries"],
+      ["Commands", queryChips(machine.query)],
       ["Deletions and erasures", tombstones(machine)],
       ["Checkpoint", checkpoint(machine)],
       machine.blocked_releases.length > 0 && ["Blocked releases", machine.blocked_releases.map((release) => chip(release))],
     ]),
-    replicas.length
-      ? table("replicas", ["Pod", "Release", "Lag.number", "State", "Reason"], replicas.map(replicaRow))
-      : emptyState("No replica runs", "Retention keeps the entries after the machine's newest checkpoint."));
-}
-
-/**
- * @param {string} text
- * @param {string} tone
- */
-const chip = (text, tone = "") => element(`span.chip.${tone}`, {}, printable(text));
-
-/** @param {QueryItem} item */
-function queryItem({ types, tags, categories }) {
-  return element("div", {},
-    types.map((type) => chip(type, "accent")), tags.map((tag) => chip(tag)), categories.map((category) => chip(`category ${category}`)));
+    list({
+      name: "replicas", columns: COLUMNS, items: replicas, row: replicaRow,
+      // A pod may run several replicas, and the rows have no buttons.
+      identify: (replica) => replicas.indexOf(replica),
+      empty: emptyState("No replica runs", "Retention keeps the entries after the machine's newest checkpoint."),
+    }));
 }
 
 /** @param {Machine} machine */

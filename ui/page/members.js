@@ -1,25 +1,29 @@
 // The table of members, with the fault buttons of a dev cluster.
 
-import { isDev } from "./actions.js";
+import { actionButton, isDev } from "./actions.js";
 import { injectFault } from "./api.js";
-import { cluster } from "./cluster.js";
-import { badge, element, meter, notice, panel, table } from "./dom.js";
+import { cluster, refresh } from "./cluster.js";
+import { badge, element, meter, panel } from "./dom.js";
 import { bytes, count, duration, printable } from "./format.js";
+import { list } from "./list.js";
+import { perform } from "./outcomes.js";
 
-let faultError = null;
+const COLUMNS = ["Member", "Role", "State", "Last index.number", "Lag.number", "Round trip.number", "Data.number", "Disk"];
+/** The label of each fault's button, and what it has done. */
+const FAULTS = {
+  kill: ["Kill", "Killed"], start: ["Start", "Started"], pause: ["Pause", "Paused"], resume: ["Resume", "Resumed"],
+  cut: ["Cut off", "Cut off"], heal: ["Heal", "Healed the links of"],
+};
 
-/** `onFault` is called when a fault was injected, or has failed. */
-export function membersPanel(onFault) {
-  const columns = ["Member", "Role", "State", "Last index.number", "Lag.number", "Round trip.number", "Data.number", "Disk"];
-  const rows = cluster.members.map((member) => row(member, isDev() && faultButtons(member, onFault)));
-  const isPartial = cluster.members.filter((member) => member.source).length === 1 && cluster.members.length > 1;
+export function membersPanel() {
+  const { members, reference } = cluster;
+  const isPartial = reference && members.filter((member) => member.source).length === 1 && members.length > 1;
   return panel("Members",
-    isDev() ? "Kill the leader to watch a failover" : isPartial && `As ${printable(cluster.reference.name)} sees them`,
-    table("members", isDev() ? [...columns, "Faults.actions"] : columns, rows),
-    faultError && notice(faultError));
+    isDev() ? "Kill the leader to watch a failover" : isPartial && `As ${printable(reference.name)} sees them`,
+    list({ name: "members", columns: isDev() ? [...COLUMNS, "Faults.actions"] : COLUMNS, items: members, row }));
 }
 
-function row(member, buttons) {
+function row(member) {
   const { name, id, role, problem, status, faults } = member;
   const cell = (kind, label, ...content) => element(`td.${kind}`, { "data-label": label }, content);
   const sizes = Object.entries(member.metrics).filter(([series]) => series.startsWith("synod_disk_usage_bytes"));
@@ -38,7 +42,7 @@ function row(member, buttons) {
     cell("number", "Round trip", duration((member.roundTripMs ?? NaN) / 1000)),
     cell("number", "Data", bytes(sizes.length ? sizes.reduce((sum, [, size]) => sum + size, 0) : null)),
     cell("disk", "Disk", status?.disk?.total_bytes ? diskUsage(status.disk) : "–"),
-    buttons && cell("actions", null, buttons));
+    isDev() && cell("actions", null, faults && faultButtons(member)));
 }
 
 function diskUsage({ free_bytes: free, total_bytes: total, space_level }) {
@@ -46,17 +50,20 @@ function diskUsage({ free_bytes: free, total_bytes: total, space_level }) {
   return [meter(total - free, total, "Disk usage", tone), element("span.note", {}, `${bytes(free)} free of ${bytes(total)}`)];
 }
 
-function faultButtons({ source, faults: { process, is_cut: isCut, slow_ms: slow } }, onFault) {
-  const button = (fault, label, kind, disabled = false) => {
-    const onclick = async () => {
-      faultError = await injectFault(source, fault).then(() => null, (error) => error.message);
-      onFault();
-    };
-    return element(`button.${kind}`, { onclick, disabled, "aria-label": `${label} ${source}` }, label);
-  };
+function faultButtons({ source, faults: { process, is_cut: isCut, slow_ms: slow } }) {
+  function button(fault, kind, disabled = false) {
+    const [text, done] = FAULTS[fault];
+    const title = `${text} ${source}`;
+    async function inject() {
+      await injectFault(source, fault);
+      await refresh();
+      return { text: `${done} ${source}.`, tone: "good" };
+    }
+    return actionButton({ subject: source, title, text, kind, disabled, act: () => perform(source, title, inject) });
+  }
   const isStopped = process === "stopped";
   return element("div.buttons", {},
-    isStopped ? button("start", "Start", "primary") : button("kill", "Kill", "danger"),
-    process === "paused" ? button("resume", "Resume", "primary") : button("pause", "Pause", "", isStopped),
-    isCut || slow > 0 ? button("heal", "Heal", "primary") : button("cut", "Cut off", ""));
+    isStopped ? button("start", "primary") : button("kill", "danger"),
+    process === "paused" ? button("resume", "primary") : button("pause", "", isStopped),
+    isCut || slow > 0 ? button("heal", "primary") : button("cut", ""));
 }

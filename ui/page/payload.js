@@ -4,6 +4,8 @@ import { element } from "./dom.js";
 import { printable } from "./format.js";
 
 const PREVIEW_CHARACTERS = 240;
+/** The width of a byte in hex, with its space. */
+const HEX_CHARACTERS = 3;
 const MAX_TEXT_CHARACTERS = 128 << 10;
 const MAX_HEX_BYTES = 32 << 10;
 const MAX_JSON_TOKENS = 20_000;
@@ -23,11 +25,21 @@ export function payloadSize(entry) {
   return sizes.get(entry);
 }
 
-/** Returns the beginning of a payload, for one line of a table. */
-export function preview(entry) {
+/** Whether `preview` leaves out the end of a payload. */
+export const isCut = (entry, characters = PREVIEW_CHARACTERS) =>
+  entry.text === undefined ? payloadSize(entry) > characters / HEX_CHARACTERS : entry.text.length > characters;
+
+/** Returns the beginning of a payload, for one cell of a table, with an ellipsis if there is more. */
+export function preview(entry, characters = PREVIEW_CHARACTERS) {
   if (entry.tombstone || entry.redacted) return element("span.kind", {}, TOMBSTONES[entry.tombstone] ?? "redacted");
-  if (entry.text === undefined) return [element("span.kind", {}, "hex"), hex(decode(entry.base64.slice(0, 64)))];
-  return entry.text === "" ? element("span.kind", {}, "empty") : printable(entry.text.slice(0, PREVIEW_CHARACTERS));
+  const mark = isCut(entry, characters) ? "…" : "";
+  if (entry.text === undefined) {
+    const bytes = decode(entry.base64.slice(0, 4 * characters)).subarray(0, characters / HEX_CHARACTERS);
+    return [element("span.kind", {}, "hex"), hex(bytes) + mark];
+  }
+  // The cut must not leave half of a surrogate pair.
+  const text = entry.text.slice(0, characters).replace(/[\ud800-\udbff]$/, "");
+  return text === "" ? element("span.kind", {}, "empty") : element("bdi", {}, printable(text) + mark);
 }
 
 /** Returns the formats that suit a payload, the best first. */
@@ -88,6 +100,6 @@ function indentJson(text) {
 /** Saves the exact bytes of a payload as a file. */
 export function download(entry) {
   const href = URL.createObjectURL(new Blob([payloadBytes(entry)], { type: "application/octet-stream" }));
-  element("a", { href, download: `entry-${entry.index}.bin` }).click();
+  Object.assign(document.createElement("a"), { href, download: `entry-${entry.index}.bin` }).click();
   URL.revokeObjectURL(href);
 }

@@ -1,55 +1,64 @@
-// Streams, types and retention. The URL has the `category` and the name `after` which the page begins.
+// Streams, types and retention. The URL has a `filter`, with which the names begin, and the name `after` which the page begins.
 
 import { cluster, read } from "./cluster.js";
-import { badge, element, emptyState, facts, notice, panel, render, table, url } from "./dom.js";
-import { bytes, count, duration, printable, timestamp } from "./format.js";
+import { badge, chip, element, emptyState, facts, panel, time, url } from "./dom.js";
+import { bytes, count, duration, printable } from "./format.js";
+import { filterField, list, pager, readPage } from "./list.js";
+import { loaded, usePoll } from "./polling.js";
 
-export function streams(root) {
-  const [list, types, retention] = ["div", "div", "div"].map((tag) => element(tag));
-  root.append(element("div.columns", {}, retention, types), list);
-  let position = {};
-  const draw = () => render(retention, retentionPanel(cluster.reference?.status));
+const STREAM_PAGE = 50;
+/** A listing reads the dictionary of every history file. */
+const POLL_MS = 5_000;
+const MAX_NAME_BYTES = 255;
+const COLUMNS = ["Name", "Category", "Version.number", "Last entry.time"];
 
-  async function poll(signal) {
-    const requests = [read("streams", position, signal), read("types", {}, signal)];
-    const [streamPage, typePage] = await Promise.all(requests.map((request) => request.catch((error) => error)));
-    if (signal.aborted) return;
-    render(list, streamsPanel(streamPage, position));
-    render(types, typesPanel(typePage));
-  }
+const categoryOf = (name) => /^([^:]+):/.exec(name)?.[1];
 
-  function show(parameters, signal) {
-    position = { category: parameters.get("category"), after: parameters.get("after") };
-    draw();
-    return poll(signal);
-  }
-
-  // A listing reads the dictionary of every history file.
-  return { show, poll, draw, pollMs: 5_000 };
+export function Streams({ parameters }) {
+  const prefix = parameters.get("filter") ?? (parameters.has("category") ? `${parameters.get("category")}:` : "");
+  const after = parameters.get("after");
+  const page = usePoll([prefix, after], POLL_MS, (signal) => readStreams(prefix, after, signal));
+  const types = usePoll([], POLL_MS, (signal) => read("v1/types", {}, signal));
+  const empty = prefix || after || page.data?.next ? emptyState("No streams are on this page")
+    : emptyState("There are no streams", "Append to one with ", element("code", {}, "synod append --stream order:17 hello"), ".");
+  const isDenied = page.error?.reason === "PERMISSION_DENIED";
+  return element("div.with-side", {},
+    panel("Streams", [filterField("Name begins with", parameters), pager(page.data?.next)],
+      loaded(page, ({ items }) => list({ name: "streams", columns: COLUMNS, items, row, empty })),
+      isDenied && emptyState("Name a category that your grant covers", "Type it with its colon, such as ", element("code", {}, "order:"), ".")),
+    element("div.stack", {}, typesPanel(types), retentionPanel(cluster.reference?.status)));
 }
 
-function streamsPanel(page, { category }) {
-  const title = category ? `Streams of ${printable(category)}` : "Streams";
-  if (page instanceof Error) return panel(title, null, notice(page.message));
-  return panel(title, page.next && element("a.button", { href: url("/streams", { category, after: page.next }) }, "Next page"),
-    page.streams.length ? table("streams", ["Name", "Category", "Version.number", "Last entry"], page.streams.map(row))
-      : emptyState("No streams are on this page", "Append to one with ", element("code", {}, "synod append --stream order:17 hello"), "."));
+/** A member lists the names in byte order after a cursor, so those with a prefix are one run of that list. */
+function readStreams(prefix, after, signal) {
+  return readPage({ after: after ?? cursorBefore(prefix), size: STREAM_PAGE, cursorOf: (stream) => stream.name }, async (after, limit) => {
+    const { streams, next } = await read("v1/streams", { category: categoryOf(prefix), after, limit }, signal);
+    return { items: streams.filter(({ name }) => name.startsWith(prefix)), next: next?.startsWith(prefix) ? next : undefined };
+  });
 }
 
-function row({ name, version, time }) {
-  const category = /^([^:]+):/.exec(name)?.[1];
+/** A name just before `prefix`: its last character is lowered, and followed by the highest one. */
+function cursorBefore(prefix) {
+  const characters = [...prefix];
+  if (!characters.length) return null;
+  const lowered = characters.slice(0, -1).join("") + String.fromCodePoint(Math.max(0, characters.at(-1).codePointAt(0) - 1));
+  const cursor = `${lowered}\u{10ffff}`;
+  return new TextEncoder().encode(cursor).length <= MAX_NAME_BYTES ? cursor : lowered;
+}
+
+function row({ name, version, time: changed }) {
+  const category = categoryOf(name);
   return element("tr", {},
     element("td.name", {}, element("a", { href: url("/entries", { tags: name }) }, printable(name))),
-    element("td.name", {}, category && element("a.chip", { href: url("/streams", { category }) }, printable(category))),
+    element("td.category", {}, category && chip(category, "", url("/streams", { filter: `${category}:` }))),
     element("td.number", {}, count(version)),
-    element("td", {}, timestamp(time).slice(0, 19)));
+    element("td.time", {}, time(changed)));
 }
 
-function typesPanel(page) {
-  if (page instanceof Error) return panel("Types", null, notice(page.message));
-  const chip = (type) => element("a.chip.accent", { href: url("/entries", { types: type }) }, printable(type));
-  return panel("Types", page.next && "the first ones; synod stream types lists all",
-    page.types.length ? facts([["Stored", page.types.map(chip)]]) : emptyState("No entry has a type"));
+function typesPanel(polled) {
+  const link = (type) => chip(type, "accent", url("/entries", { types: type }));
+  return panel("Types", polled.data?.next && "the first ones; synod stream types lists all",
+    loaded(polled, ({ types }) => (types.length ? element("div.types", {}, types.map(link)) : emptyState("No entry has a type"))));
 }
 
 const span = (ms) => duration(ms / 1000);

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 /// Timeout of a request, including the wait for a connection: `kubectl exec` can take seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of connections to one port.
+/// Maximum number of connections that read from one port.
 const MAX_CONNECTIONS: usize = 3;
 /// Maximum size of a response. A page has 2 MiB of entries at most, and JSON needs up to six bytes for one.
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
@@ -29,6 +29,14 @@ pub(crate) struct Write {
     pub(crate) body: Bytes,
     /// The only log that it may change.
     pub(crate) log_id: Option<HeaderValue>,
+}
+
+/// Why a request has no response. The page tells the user whether a change may have been made all the same.
+pub(crate) enum NoResponse {
+    /// No connection could be opened, so the member has not seen the request.
+    NotSent(String),
+    /// The member may have received the request.
+    Lost(String),
 }
 
 /// A connection pool.
@@ -48,7 +56,7 @@ impl Client {
 
     /// Returns the status and the body of the response to `GET path`, or why there is none.
     pub(crate) async fn get(&self, path: &str) -> Result<(StatusCode, Bytes), String> {
-        self.request(path, None).await
+        self.request(path, None).await.map_err(|(NoResponse::NotSent(why) | NoResponse::Lost(why))| why)
     }
 
     /// Like [`Client::get`], but a POST if there is a `write`. Only a GET is ever sent twice.
@@ -56,9 +64,10 @@ impl Client {
         &self,
         path: &str,
         write: Option<Write>,
-    ) -> Result<(StatusCode, Bytes), String> {
+    ) -> Result<(StatusCode, Bytes), NoResponse> {
         let request = async {
-            let _permit = self.permits.acquire().await;
+            // A write has a connection of its own. Without a quorum it waits, and must not hold up the reads that show why.
+            let _permit = if write.is_none() { Some(self.permits.acquire().await) } else { None };
             // The member may have closed an idle connection, or restarted.
             while let Some(sender) = self.take_idle() {
                 if write.is_none()
@@ -67,9 +76,10 @@ impl Client {
                     return Ok(response);
                 }
             }
-            self.send(self.connect().await?, path, write).await
+            let sender = self.connect().await.map_err(NoResponse::NotSent)?;
+            self.send(sender, path, write).await.map_err(NoResponse::Lost)
         };
-        let timed_out = |_| format!("no response within {} s", REQUEST_TIMEOUT.as_secs());
+        let timed_out = |_| NoResponse::Lost(format!("no response within {} s", REQUEST_TIMEOUT.as_secs()));
         timeout(REQUEST_TIMEOUT, request).await.map_err(timed_out)?
     }
 

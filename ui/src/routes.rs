@@ -3,7 +3,7 @@
 use crate::access::{self, Token};
 use crate::assets;
 use crate::backend::{Backend, FaultInjector};
-use crate::client::{LOG_ID_HEADER, Write};
+use crate::client::{LOG_ID_HEADER, NoResponse, Write};
 use crate::sampler::Sampler;
 use axum::Router;
 use axum::body::Bytes;
@@ -17,13 +17,15 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// The routes of a member's API that the page reads.
-const MEMBER_ROUTES: [&str; 12] = [
+const MEMBER_ROUTES: [&str; 14] = [
+    "/openapi.json",
     "/v1/entries",
     "/v1/tail",
     "/v1/streams",
     "/v1/types",
     "/v1/consumers",
     "/v1/queues",
+    "/v1/queues/{queue}",
     "/v1/queues/{queue}/jobs",
     "/v1/queues/{queue}/job",
     "/v1/tables/{table}",
@@ -118,7 +120,9 @@ async fn forward_post(
     body: Bytes,
 ) -> Response {
     // An update can also replace a queue's query or position, which the page never does.
-    let is_pause = body.is_empty() && matches!(uri.query(), Some("paused=true" | "paused=false"));
+    let is_allowed =
+        |parameter: &str| matches!(parameter.split_once('='), Some(("paused" | "timeout_ms", _)));
+    let is_pause = body.is_empty() && uri.query().is_some_and(|query| query.split('&').all(is_allowed));
     if uri.path().ends_with("/update") && !is_pause {
         return problem(StatusCode::FORBIDDEN, "the page may only pause and resume a queue");
     }
@@ -137,11 +141,12 @@ async fn forward(context: &Context, uri: &Uri, write: Option<Write>) -> Response
     // In a task, because the page aborts its requests at each click, and a dropped request closes its connection.
     let path = path.to_owned();
     let response = tokio::spawn(async move { source.api.request(&path, write).await }).await;
-    match response.unwrap_or_else(|error| Err(error.to_string())) {
+    match response.unwrap_or_else(|error| Err(NoResponse::Lost(error.to_string()))) {
         // The page must not mistake a token that the member rejects for its own.
         Ok((StatusCode::UNAUTHORIZED, body)) => (StatusCode::FORBIDDEN, JSON, body).into_response(),
         Ok((status, body)) => (status, JSON, body).into_response(),
-        Err(error) => problem(StatusCode::BAD_GATEWAY, &format!("{member}: {error}")),
+        Err(NoResponse::NotSent(why)) => problem(StatusCode::BAD_GATEWAY, &format!("{member}: {why}")),
+        Err(NoResponse::Lost(why)) => problem(StatusCode::GATEWAY_TIMEOUT, &format!("{member}: {why}")),
     }
 }
 

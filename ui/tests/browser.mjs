@@ -7,13 +7,12 @@ import { createServer } from "node:http";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
 import {
-  ROOT, SYNOD, assertFitsWindow, descending, expectIndexes, expectText, open, repeat, screenshot, serve, shopEntries, shownIndexes,
-  startDev, submit, until,
+  SYNOD, assertFitsWindow, click, descending, expectIndexes, expectText, open, repeat, screenshot, serve, servePlugin, shopEntries,
+  shownIndexes, startDev, submit, until,
 } from "./harness.mjs";
 
 const tileValue = (label) => `[data-tile="${label}"] .value`;
 const memberState = (name) => `[data-member="${name}"] .state .dot`;
-const click = (page, name, role = "link") => page.getByRole(role, { name, exact: true }).click();
 /** The status of a POST to the first member, with the page's token. */
 async function post(url, path, body) {
   const headers = { authorization: `Bearer ${url.split("#token=")[1]}` };
@@ -120,7 +119,7 @@ test("entries are tailed, paged, filtered and found, each at its own URL", async
   const second = new Date(Math.ceil(Date.now() / 1000) * 1000);
   await until(Date.now, (now) => now > second);
   await dev.append(shopEntries(400, 20));
-  await submit(page, "Go to time", second.toISOString().slice(0, 19).replace(/:00$/, ""));
+  await submit(page, "Go to time (UTC)", second.toISOString().slice(0, 19).replace(/:00$/, ""));
   await expectText(page, "tr.target .index", "401");
   assert.equal(await page.locator(".list .notice").count(), 0);
 
@@ -263,6 +262,7 @@ test("hostile payloads and names are shown as text", async (t) => {
   await expectText(page, ".consumers .name", name);
   await assertNoMarkup();
   await click(page, "Queues");
+  await click(page, name);
   await expectText(page, ".jobs td.error", markup);
   await assertNoMarkup();
   await submit(page, "Search", "1");
@@ -292,8 +292,8 @@ test("every view works in a narrow window and in dark mode", async (t) => {
     details: ["/entries?at=397&entry=397", "pre", /"order": 1099/],
     list: ["/entries", "td.index", "400"],
     consumers: ["/consumers", ".consumers tbody tr", /^billing150250Never$/],
-    schedules: ["/schedules", ".schedules tbody tr", /^fulfilment0 0 1 1 \*Europe\/BerlinreportonceNever\d{4}-12-31 23:00:00$/],
-    locks: ["/locks", ".locks tbody tr", /^fulfilmentpod-1.*10 min0$/],
+    schedules: ["/schedules", ".schedules tbody tr", /^fulfilment0 0 1 1 \*Europe\/BerlinreportonceNever\d{4}-01-01 00:00:00 UTC\+1\d{4}-12-31 23:00:00 UTC$/],
+    locks: ["/locks", ".locks tbody tr", /^fulfilmentpod-1.*None.*10 min$/],
     search: ["/search?q=order-1000", ".job .error", /503/],
     tables: ["/tables?name=none", ".empty strong", /No rows/],
     queues: ["/queues?name=fulfilment", ".jobs td.error", "the warehouse responded with 503"],
@@ -328,15 +328,15 @@ test("a dev cluster retries, cancels, pauses and appends, but not for another si
   await expectJobs([5, 9]);
   await click(page, "Cancel job 5", "button");
   await expectText(page, "#dead-letters", "1 dead letter");
-  await click(page, "leased");
+  await click(page, "leased 4");
   await expectJobs([25, 29, 33, 37]);
   await click(page, "all");
   await expectText(page, '[data-job="1"] .badge', "available");
-  await click(page, "Pause the queue", "button");
-  await expectText(page, ".queues .name", /paused/);
+  await click(page, "Pause the queue fulfilment", "button");
+  await expectText(page, "main h2", /paused/);
   await screenshot(page, "console");
-  await click(page, "Resume the queue", "button");
-  await expectText(page, ".queues .name", "fulfilment");
+  await click(page, "Resume the queue fulfilment", "button");
+  await expectText(page, "main h2", "Queues / fulfilment");
   await click(page, "Next page");
   await expectText(page, ".jobs td.index", "93");
 
@@ -362,10 +362,10 @@ test("a dev cluster retries, cancels, pauses and appends, but not for another si
   assert.deepEqual(entries.map(({ type, tags, text }) => [type, tags, text]), [["test", ["a:1", "b:2"], "hello"]]);
 });
 
-test("a read-only page offers commands that work, whatever the name of the queue", async (t) => {
+test("a read-only page offers commands that work, whatever the name of the queue and the directory", async (t) => {
   const dev = await startDev(t, 1);
   await dev.append(shopEntries(0, 400));
-  const { url } = await serve(t, SYNOD, ["ui", "--socket", dev.socket()]);
+  const { url } = await serve(t, SYNOD, ["ui", "--socket", "dev-0.sock"], {}, dev.dir);
   const page = await open(t, url, { permissions: ["clipboard-read", "clipboard-write"] });
   await expectText(page, "#health", "Healthy");
   assert.ok(await page.locator("#append").isHidden());
@@ -373,10 +373,10 @@ test("a read-only page offers commands that work, whatever the name of the queue
     await addWorkers(dev, { queue });
     const state = () => dev.call("GET", `/v1/queues/${encodeURIComponent(queue)}`);
     await page.goto(new URL(`/queues?state=dead&name=${encodeURIComponent(queue)}`, url).href);
-    for (const [action, field, expected] of [["Retry job 1", "dead_letters", 2], ["Cancel job 5", "cancelled", 1], ["Pause the queue", "paused", true], ["Retry all dead letters", "dead_letters", 0]]) {
-      await page.locator(".jobs, .bulk, tr.selected").getByRole("button", { name: action, exact: true }).click();
+    for (const [action, field, expected] of [["Retry job 1", "dead_letters", 2], ["Cancel job 5", "cancelled", 1], [/^Pause the queue/, "paused", true], ["Retry all dead letters", "dead_letters", 0]]) {
+      await page.getByRole("button", { name: action, exact: true }).click();
       await click(page, "Copy", "button");
-      await expectText(page, "dialog button", "Copied");
+      await expectText(page, "dialog .primary", "Copied");
       if (field === "cancelled") await screenshot(page, "command");
       assert.notEqual((await state()).queue[field], expected);
       const command = await page.evaluate(() => navigator.clipboard.readText());
@@ -426,12 +426,11 @@ test("a button from before a restore does not change the restored log", async (t
   const page = await open(t, dev.url);
   await click(page, "3 dead letters");
   await expectText(page, '[data-job="5"] .badge', "dead");
-  // The page learns of the restore, but its reads of the queue get no response, so the old jobs stay.
-  await page.route(/\/v1\/queues/, (route) => route.request().method() === "POST" && route.continue());
-  for (const command of ["backup", "restore"]) execFileSync(SYNOD, ["dev", command, "--dir", dev.dir]);
-  await expectText(page, "#banner", /was restored/);
+  // The page's reads get no response, so it does not learn of the restore, and the old jobs stay.
+  await page.route(/\/api\//, (route) => route.request().method() === "POST" && route.continue());
+  for (const command of ["backup", "restore"]) dev.control(command);
   await click(page, "Cancel job 5", "button");
-  await expectText(page, "dialog .notice", new RegExp(`the request is for log ${logId}`));
+  await expectText(page, ".outcome.bad", new RegExp(`the request is for log ${logId}`));
   assert.equal((await dev.call("GET", "/v1/queues/fulfilment")).queue.cancelled, 0);
 });
 
@@ -450,8 +449,7 @@ test("kubectl synod ui reuses its connections, and shows why a pod is unreachabl
   const healthPort = "27402";
   const dev = await startDev(t, 3, () => ["--health-port", healthPort]);
   execFileSync(SYNOD, ["dev", "kill", "2", "--dir", dev.dir]);
-  const env = { PATH: `${join(ROOT, "ui/tests")}:${process.env.PATH}`, SYNOD, DEV_DIR: dev.dir, HEALTH_PORT: healthPort };
-  const { url } = await serve(t, join(dirname(SYNOD), "kubectl-synod"), ["ui", "shop"], env);
+  const { url } = await servePlugin(t, dev, [], { HEALTH_PORT: healthPort, KUBECONFIG: "config" });
   const page = await open(t, url);
   repeat(t, 100, () => dev.append(shopEntries(0, 4)));
   await expectText(page, "#title", "web/shop");
@@ -468,8 +466,8 @@ test("kubectl synod ui reuses its connections, and shows why a pod is unreachabl
   await until(() => shownIndexes(page), (shown) => shown.length === 100);
   await dev.call("PUT", "/v1/queues/mail?types=mail");
   await click(page, "Queues");
-  await click(page, "Pause the queue", "button");
-  await expectText(page, "dialog pre", /^kubectl exec dev-\d -c synod -- synod queue pause --log-id=\S+ -- mail$/);
+  await click(page, "Pause the queue mail", "button");
+  await expectText(page, "dialog pre", /^env KUBECONFIG=\/\S+\/config kubectl --namespace=web exec dev-\d -c synod -- synod queue pause --log-id=\S+ -- mail$/);
   assert.equal(await post(url, "queues/mail/update?paused=true"), 404);
 });
 
@@ -532,10 +530,9 @@ test("ten tracebacks fit a screen, and a timer can run now", async (t) => {
   const page = await open(t, dev.url.replace("/#", "/queues?name=mail#"), { viewport: { width: 1440, height: 800 } });
   await expectText(page, '[data-job="1"] .error', exception);
   await expectText(page, '[data-job="2"] .error', /^TypeError.*'email'\)$/);
-  await page.evaluate(() => scrollTo(0, document.body.scrollHeight));
   await screenshot(page, "failed-jobs");
-  const [bar, first] = await Promise.all([".top", '[data-job="1"]'].map((selector) => page.locator(selector).boundingBox()));
-  assert.ok(first.y >= bar.height, "the first and the last job are not visible together");
+  const last = await page.locator('[data-job="10"]').boundingBox();
+  assert.ok(last.y + last.height <= 800, "the first and the last job are not visible together");
   await page.locator('[data-job="1"] .error button').click();
   assert.ok((await page.locator("dialog pre").innerText()).endsWith(frame + exception));
   await screenshot(page, "traceback");
@@ -573,15 +570,15 @@ test("kubectl synod ui --allow-actions settles dead letters in bulk, as its user
     await dev.call("POST", `/v1/queues/ship/dead-letter?error=timeout&${jobs.map((job) => `receipts=${job.receipt}`).join("&")}`);
   }
   await fail(65);
-  const env = { PATH: `${join(ROOT, "ui/tests")}:${process.env.PATH}`, SYNOD, DEV_DIR: dev.dir, HEALTH_PORT: "1" };
-  const { url } = await serve(t, join(dirname(SYNOD), "kubectl-synod"), ["ui", "shop", "--allow-actions"], env);
+  const { url } = await servePlugin(t, dev, ["--allow-actions"]);
   const page = await open(t, url.replace("/#", "/queues?name=ship&state=dead#"));
   await expectText(page, "#title", /acts as alice@example.com/);
-  await expectText(page, ".jobs td.labels", "order-placedcustomer-10order-1000");
+  await expectText(page, ".jobs .labels", "order-placedcustomer-10order-1000");
   await screenshot(page, "dead-letters");
   async function settle(action, expected) {
+    await expectText(page, ".states [aria-current]", `dead ${(await dev.call("GET", "/v1/queues/ship")).queue.dead_letters}`);
     await click(page, action, "button");
-    await page.locator("dialog .primary").click();
+    await page.locator("dialog .confirm").click();
     await until(() => dev.call("GET", "/v1/queues/ship"), ({ queue }) => [queue.dead_letters, queue.backlog, queue.cancelled].join() === expected.join());
   }
   await settle("Cancel the 20 on this page", [45, 35, 20]);
@@ -597,7 +594,7 @@ test("kubectl synod ui --allow-actions settles dead letters in bulk, as its user
   assert.equal(await post(url, "queues/ship/update?paused=true", '{"after": 0}'), 403);
   // The open connections still read, but an action needs the permission now.
   writeFileSync(join(dev.dir, "revoked"), "");
-  await click(page, "Pause the queue", "button");
-  await expectText(page, "dialog .notice", /pods\/exec/);
+  await click(page, "Pause the queue ship", "button");
+  await expectText(page, ".outcome.bad", /Nothing was changed.*pods\/exec/);
   assert.equal((await dev.call("GET", "/v1/queues/ship")).queue.paused, false);
 });

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import http from "node:http";
 import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
@@ -38,8 +38,8 @@ function defer(t, cleanup) {
 }
 
 /** Runs a program until the test ends. Returns the `url` that it prints, its `log` so far, and `stop`. */
-export async function serve(t, program, args, env = {}) {
-  const child = spawn(program, args, { stdio: ["ignore", "pipe", "pipe"], env: { ...process.env, ...env } });
+export async function serve(t, program, args, env = {}, cwd = undefined) {
+  const child = spawn(program, args, { cwd, stdio: ["ignore", "pipe", "pipe"], env: { ...process.env, ...env } });
   const chunks = [];
   child.stderr.on("data", (chunk) => chunks.push(chunk)).pipe(process.stderr);
   const exit = once(child, "exit");
@@ -58,7 +58,8 @@ export async function startDev(t, replicas, options = () => []) {
   const server = await serve(t, SYNOD, ["dev", "--dir", dir, "--replicas", String(replicas), ...options(dir)]);
   const socket = (member = 0) => join(dir, `dev-${member}.sock`);
   const call = (method, path, body, member) => request(socket(member), method, path, body);
-  return { ...server, dir, socket, call, append: (entries, member) => call("POST", "/v1/entries", { entries }, member) };
+  const control = (...words) => execFileSync(SYNOD, ["dev", ...words.map(String), "--dir", dir], { encoding: "utf8" });
+  return { ...server, dir, socket, call, control, append: (entries, member) => call("POST", "/v1/entries", { entries }, member) };
 }
 
 async function request(socketPath, method, path, body) {
@@ -68,6 +69,37 @@ async function request(socketPath, method, path, body) {
   assert.equal(response.statusCode, 200, text);
   return JSON.parse(text);
 }
+
+/** The options of `startDev` for these retention rules. */
+export const withRules = (rules) => (dir) => {
+  writeFileSync(join(dir, "rules"), rules);
+  return ["--retention", join(dir, "rules")];
+};
+
+/** Claims `count` jobs and settles them: `action` is a path with the start of its query, such as "dead-letter?error=no". */
+export async function settleJobs(dev, queue, count, action) {
+  const path = `/v1/queues/${encodeURIComponent(queue)}`;
+  const { jobs } = await dev.call("POST", `${path}/claim?max=${count}`);
+  if (jobs.length) await dev.call("POST", `${path}/${action}`, { receipts: jobs.map((job) => job.receipt) });
+  return jobs.map((job) => job.entry.index);
+}
+
+/** Creates a queue for the type of its name, with `count` dead letters. Returns their indexes. */
+export async function addDeadLetters(dev, queue, count, error = "timeout") {
+  await dev.call("PUT", `/v1/queues/${encodeURIComponent(queue)}?types=${encodeURIComponent(queue.replace("/", "-"))}`);
+  await dev.append(Array.from({ length: count }, (_, job) => ({ type: queue.replace("/", "-"), tags: [`order:${job}`], text: `job ${job}` })));
+  return settleJobs(dev, queue, count, `dead-letter?error=${encodeURIComponent(error)}`);
+}
+
+/** Starts `kubectl synod ui` with the kubectl of this folder, for which the members of `dev` are pods. */
+export const servePlugin = (t, dev, options = [], env = {}) =>
+  serve(t, join(dirname(SYNOD), "kubectl-synod"), ["ui", "shop", ...options],
+    { PATH: `${join(ROOT, "ui/tests")}:${process.env.PATH}`, KUBECONFIG: undefined, SYNOD, DEV_DIR: dev.dir, HEALTH_PORT: "1", ...env }, dev.dir);
+
+/** The address of a view, with the token of a server's address. */
+export const viewUrl = (server, path) => server.url.replace("/#", `${path}#`);
+
+export const click = (page, name, role = "link") => page.getByRole(role, { name, exact: true }).click();
 
 /** Calls `step` every `intervalMs` until the test ends. It may fail, because members are killed. */
 export function repeat(t, intervalMs, step) {
@@ -80,10 +112,11 @@ export function repeat(t, intervalMs, step) {
 
 /**
  * Opens a page. The test fails if the page throws, opens a dialog, violates its CSP, or requests anything from another origin.
+ * SYNOD_UI_ZONE is the browser's time zone.
  * With SYNOD_UI_SOURCES=1, the page's files are those of the working tree and not those in the program.
  */
 export async function open(t, url, options = {}) {
-  const context = await browser.newContext({ viewport: { width: 1440, height: 1000 }, timezoneId: "UTC", ...options });
+  const context = await browser.newContext({ viewport: { width: 1440, height: 1000 }, timezoneId: process.env.SYNOD_UI_ZONE ?? "UTC", ...options });
   context.setDefaultTimeout(TIMEOUT_MS);
   if (process.env.SYNOD_UI_SOURCES) {
     await context.route("**/assets/**", (route) => route.fulfill({ path: join(ROOT, "ui/page", route.request().url().split("/assets/")[1]) }));

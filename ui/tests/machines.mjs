@@ -4,9 +4,8 @@
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import { SYNOD, assertFitsWindow, expectText, open, screenshot, serve, shownIndexes, startDev, until } from "./harness.mjs";
+import { SYNOD, assertFitsWindow, click, expectText, open, screenshot, serve, shownIndexes, startDev, until } from "./harness.mjs";
 
-const click = (page, name) => page.getByRole("link", { name, exact: true }).click();
 const cells = (page, column) => page.locator(`.replicas td:nth-child(${column})`).allTextContents();
 
 test("a log without machines says so", async (t) => {
