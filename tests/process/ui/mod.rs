@@ -210,6 +210,36 @@ fn page_works_in_a_browser() {
 
 #[test]
 #[ignore = "suite: ui"]
+fn buttons_act_only_on_what_the_user_saw() {
+    run_in_browser("buttons.mjs", &[]);
+}
+
+#[test]
+#[ignore = "suite: ui"]
+fn buttons_work_in_another_time_zone() {
+    run_in_browser("buttons.mjs", &[("SYNOD_UI_ZONE", "Asia/Kathmandu")]);
+}
+
+#[test]
+#[ignore = "suite: ui"]
+fn page_shows_what_is_true() {
+    run_in_browser("truth.mjs", &[]);
+}
+
+#[test]
+#[ignore = "suite: ui"]
+fn page_respects_grants_and_kubernetes_permissions() {
+    run_in_browser("access.mjs", &[]);
+}
+
+#[test]
+#[ignore = "suite: ui"]
+fn lists_come_first_and_answer_quickly() {
+    run_in_browser("layout.mjs", &[]);
+}
+
+#[test]
+#[ignore = "suite: ui"]
 fn page_works_with_a_large_log() {
     run_in_browser("large.mjs", &[]);
 }
