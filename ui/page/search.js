@@ -22,9 +22,17 @@ export function Search({ parameters }) {
   const index = /^[1-9][\d,]*$/.test(text) ? Number(text.replaceAll(",", "")) : null;
   const target = { index, stream: index ? null : parameters.get("stream") ?? text, to: Number(parameters.get("to")) || null };
   const polled = usePoll([target], POLL_MS, (signal) => find(target, signal));
+  // A queue that matches none of the entries may have them as jobs of a former query. That is rare, and costs a request for each
+  // queue, so the view does not wait for it.
+  const { entries = [], otherQueues = [] } = polled.data ?? {};
+  const former = usePoll([target, entries.map((entry) => entry.index), otherQueues.map((queue) => queue.name)], POLL_MS,
+    (signal) => findInQueues(otherQueues, entries, target.stream, signal));
   return panel(index ? `Entry ${count(index)}` : ["Stream ", element("bdi", {}, printable(target.stream))],
-    pager(polled.data?.older, { parameter: "to", labels: ["Newest", "Newer", "Older"] }),
-    loaded(polled, (found) => results(found, target, polled.logId)));
+    [
+      otherQueues.length > 0 && !former.data && `Searching ${plural(otherQueues.length, "more queue")}…`,
+      pager(polled.data?.older, { parameter: "to", labels: ["Newest", "Newer", "Older"] }),
+    ],
+    loaded(polled, (found) => results(withJobs(found, former.data), target, polled.logId)));
 }
 
 /** Returns the newest entries, oldest first, and `older`: where the search for more would continue, unless there are none. */
@@ -37,18 +45,33 @@ async function findEntries({ index, stream, to }, signal) {
   return { entries: entries.slice(0, PAGE_ENTRIES).reverse(), older: entries[PAGE_ENTRIES]?.index ?? (next >= first ? next : undefined) };
 }
 
+/** Returns the entries, their jobs in the queues that match any of them, and the `otherQueues` that have unfinished jobs. */
 async function find(target, signal) {
-  const page = await findEntries(target, signal);
-  const problems = [];
-  if (!page.entries.length) return { ...page, jobs: [], problems };
+  const page = { ...(await findEntries(target, signal)), jobs: [], problems: [] };
+  if (!page.entries.length) return page;
+  const listed = await read("v1/queues", {}, signal).catch((error) => error);
   // A grant may cover the entries and not the queues. That must not look like entries without jobs.
-  const report = (what) => (error) => void problems.push(`The jobs of ${what} are unknown: ${error.message}`);
-  const listed = await read("v1/queues", {}, signal).catch(report("these entries"));
-  const mayHaveJobs = (queue) => queue.backlog + queue.scheduled + queue.dead_letters > 0 || page.entries.some((entry) => matches(queue, entry));
-  const jobs = await Promise.all((listed?.queues ?? []).filter(mayHaveJobs).map((queue) =>
-    findJobs(queue, page.entries, target.stream, signal).catch(report(`the queue "${queue.name}"`))));
-  return { ...page, jobs: jobs.flatMap((found) => found ?? []), problems };
+  if (listed instanceof Error) return { ...page, problems: [`The jobs of these entries are unknown: ${listed.message}`] };
+  const isMatch = (queue) => page.entries.some((entry) => matches(queue, entry));
+  const otherQueues = listed.queues.filter((queue) => !isMatch(queue) && queue.backlog + queue.scheduled + queue.dead_letters > 0);
+  return { ...page, otherQueues, ...(await findInQueues(listed.queues.filter(isMatch), page.entries, target.stream, signal)) };
 }
+
+async function findInQueues(queues, entries, stream, signal) {
+  const [jobs, problems] = [[], []];
+  for (const queue of queues) {
+    signal.throwIfAborted();
+    try {
+      jobs.push(...(await findJobs(queue, entries, stream, signal)));
+    } catch (error) {
+      problems.push(`The jobs of the queue "${queue.name}" are unknown: ${error.message}`);
+    }
+  }
+  return { jobs, problems };
+}
+
+const withJobs = (found, { jobs = [], problems = [] } = {}) =>
+  ({ ...found, jobs: [...found.jobs, ...jobs], problems: [...found.problems, ...problems] });
 
 function matches({ config: { query } }, { type, tags = [] }) {
   const hasCategory = (category) => tags.some((tag) => tag.startsWith(`${category}:`));

@@ -117,6 +117,14 @@ test("a cut value has a mark, and a page that is exactly full has no next one", 
   assert.equal(await page.locator(".pager").count(), 0);
 });
 
+test("the search finds a job that a queue has from its former query", async (t) => {
+  const dev = await startDev(t, 1);
+  await addDeadLetters(dev, "mail", 1);
+  await dev.call("POST", "/v1/queues/mail/update?types=other");
+  const page = await open(t, viewUrl(dev, "/search?q=order:0"));
+  await expectText(page, '[data-queue="mail"] .badge', "dead");
+});
+
 test("the list of jobs shows the exception of a Python traceback", async (t) => {
   const dev = await startDev(t, 1);
   const failures = {
