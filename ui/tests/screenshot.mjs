@@ -11,7 +11,7 @@ const LEADER = '[data-tile="Leader"] .value';
 
 test("the overview after a failover", async (t) => {
   const dev = await startDev(t, 3);
-  const page = await open(t, dev.url, { viewport: { width: 1360, height: 726 } });
+  const page = await open(t, dev.url, { viewport: { width: 1360, height: 758 } });
   const press = (name) => page.getByRole("button", { name, exact: true }).click();
   await expectText(page, "#health", "Healthy");
   await page.getByText("1m", { exact: true }).click();
