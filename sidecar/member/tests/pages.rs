@@ -1,4 +1,4 @@
-//! Damages every page of each of a member's files, one at a time (docs: reference/reliability.md, scorecard 6;
+//! Damages every page of each of a member's files, one at a time (docs: reference/reliability.md,
 //! faults 4 to 6).
 
 use bytes::Bytes;

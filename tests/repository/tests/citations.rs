@@ -1,7 +1,7 @@
 //! What code cites is in the repository, and what a document links to is there.
 //!
 //! A citation is the name of a page in a comment, mostly as `docs: FOLDER/NAME.md`, and what follows it: sections in
-//! quotation marks, `rule 4`, `faults 4 to 6`, `scorecard 9`, `layers of testing, 5`. A section is a heading, or
+//! quotation marks, `rule 4`, `faults 4 to 6`, `layers of testing, 5`. A section is a heading, or
 //! words in bold at the beginning of a paragraph or of an item. A number is an item of its section.
 
 use std::fs;
@@ -16,12 +16,11 @@ const MIN_LINKS: usize = 100;
 const FOLDERS: [&str; 5] = ["start", "guides", "operate", "reference", "design"];
 
 /// Words that lead to a section of their own, and what the section is called.
-const SERIES: [(&str, &str); 6] = [
+const SERIES: [(&str, &str); 5] = [
     ("rules", "Rules"),
     ("rule", "Rules"),
     ("faults", "Faults"),
     ("fault", "Faults"),
-    ("scorecard", "Scorecard"),
     ("layers of testing", "Layers of testing"),
 ];
 

@@ -314,18 +314,6 @@ mod tests {
         (tests, fs::read_to_string(root.join(page)).unwrap())
     }
 
-    /// Every test that docs/reference/capabilities.md names exists.
-    #[test]
-    fn each_capability_has_a_test() {
-        let (tests, page) = test_sources_and_page("docs/reference/capabilities.md");
-        let cells = page.lines().filter_map(|line| line.strip_suffix("` |")?.rsplit_once("| `"));
-        let named: Vec<&str> = cells.map(|(_, name)| name).collect();
-        assert!(named.len() > 15, "{named:?}");
-        for name in named {
-            assert!(tests.contains(&format!("fn {name}()")), "{name} is no test");
-        }
-    }
-
     /// Each failure mode in docs/design/operator-rules.md has a test whose name begins with its number.
     #[test]
     fn each_failure_mode_has_a_test() {

@@ -2,7 +2,7 @@
 //! faults").
 //!
 //! `make suite NAME=torture` runs [`SAMPLE_CASES`]. `make suite NAME=fault-pairs` sets `SYNOD_FAULT_PAIRS` to words that the name of
-//! a cell must all contain; without words it runs every cell and writes the table into the documentation.
+//! a cell must all contain; without words it runs every cell and writes the outcomes to `target/tmp`.
 //! `SYNOD_FAULT_PAIRS_SIDECAR` names another program to test.
 
 mod cell;
@@ -35,8 +35,6 @@ const SAMPLE_CASES: [&str; 13] = [
 ];
 /// Cells that run at once for each core. A cell mostly waits for elections.
 const CASES_PER_CORE: usize = 3;
-const TABLE_BEGIN: &str = "<!-- fault pairs: written by `make suite NAME=fault-pairs` -->\n";
-const TABLE_END: &str = "<!-- end of fault pairs -->";
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(future)
@@ -128,11 +126,7 @@ fn table(cells: &[FaultCase], outcomes: &[Option<Outcome>]) -> String {
 }
 
 fn write_table(table: &str) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/reliability.md");
-    let page = std::fs::read_to_string(&path).unwrap();
-    let (before, rest) = page.split_once(TABLE_BEGIN).unwrap();
-    let (_, after) = rest.split_once(TABLE_END).unwrap();
-    std::fs::write(path, [before, TABLE_BEGIN, table, TABLE_END, after].concat()).unwrap();
+    std::fs::write(Path::new(env!("CARGO_TARGET_TMPDIR")).join("fault-pairs.md"), table).unwrap();
 }
 
 /// Property: whichever file of one member is damaged, and whoever is away meanwhile, no acknowledged entry is lost,

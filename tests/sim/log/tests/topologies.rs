@@ -4,7 +4,7 @@ use synod_sim::topologies::{Topology, measure};
 
 /// Property: hub, constrained and chained topologies recover within four election timeouts of simulated time,
 /// and then keep one leader (docs: design/protocol.md, "Election under partial connectivity"; reference/reliability.md, faults
-/// 17 to 19 and scorecard 9).
+/// 17 to 19).
 #[test]
 #[ignore = "suite: simulation"]
 fn partial_connectivity_recovers_within_four_timeouts() {

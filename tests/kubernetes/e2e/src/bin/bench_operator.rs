@@ -1,5 +1,5 @@
 //! `make bench NAME=operator`: measures how fast the operator is on the local Kubernetes and what it costs, and compares
-//! that with the targets (docs: design/operator-rules.md, "Performance targets"). None of this is a test, because a busy
+//! that with its targets (docs: design/operator-rules.md, "Process"). None of this is a test, because a busy
 //! machine gives other results.
 
 use std::process::ExitCode;
