@@ -173,7 +173,7 @@ def test_the_order_service_with_two_replicas_and_postgresql(synod_cluster, postg
 def programs(tmp_path, monkeypatch):
     """Saves the tutorials' programs in the working directory."""
     monkeypatch.chdir(tmp_path)
-    for page in ("README.md", "docs/start/python.md", "docs/start/event-sourcing.md"):
+    for page in ("docs/guides/queues.md", "docs/start/python.md", "docs/start/event-sourcing.md"):
         for name, code in re.findall(r"```python (\w+\.py)\n(.*?)```", (ROOT / page).read_text(), re.DOTALL):
             Path(name).write_text(code)
 
