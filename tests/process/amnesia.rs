@@ -1,4 +1,4 @@
-//! Volumes that have forgotten acknowledged writes (docs: design/protocol.md, "Identity and amnesia").
+//! Volumes that have forgotten acknowledged writes (docs: design/recovery.md, "Identity and amnesia").
 
 use crate::common::{Cluster, Member, TIMEOUT, copy_log, free_address, id, read_all, stderr, until};
 use crate::read_model::MemoryModel;

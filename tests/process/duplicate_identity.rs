@@ -1,4 +1,4 @@
-//! A second process on a copy of a running member's volume (docs: design/protocol.md, "Identity and amnesia").
+//! A second process on a copy of a running member's volume (docs: design/recovery.md, "Identity and amnesia").
 
 use crate::common::copy_log;
 use crate::common::{Cluster, Member, TIMEOUT, until};

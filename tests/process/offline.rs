@@ -264,7 +264,7 @@ fn every_segment_is_checked_and_damage_is_named() {
     assert!(exported.contains(second) && exported.contains("`synod admin fsck "), "{exported}");
 }
 
-/// docs: design/protocol.md, "Disaster recovery": a dry run first, an attestation for each missing voter, an
+/// docs: design/recovery.md, "Disaster recovery": a dry run first, an attestation for each missing voter, an
 /// untouched source, and a cluster of one that continues from the recovered log.
 #[test]
 #[ignore = "suite: process"]

@@ -39,7 +39,7 @@ def call_dependency(payload):
 def worker(log):
     def send(job):
         call_dependency(job.entry.text)
-        # As in the README, the first release takes every job for an email.
+        # As in order.py, the first release takes every job for an email.
         kind = job.entry.type if release > 1 else "send-email"
         store("INSERT OR IGNORE INTO sent VALUES (?, ?)", job.entry.index, kind)
 

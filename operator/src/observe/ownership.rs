@@ -36,7 +36,7 @@ fn origin_namespace(meta: &ObjectMeta) -> Option<&String> {
     meta.annotations.as_ref()?.get(ANNOTATION_NAMESPACE)
 }
 
-/// Fails if an object was built for another namespace than the cluster's. docs: design/identity.md, "Copies in another
+/// Fails if an object was built for another namespace than the cluster's. docs: design/recovery.md, "Copies in another
 /// namespace".
 pub(crate) fn check_origin(meta: &ObjectMeta, name: &ClusterName) -> Result<(), Error> {
     match origin_namespace(meta) {

@@ -15,7 +15,7 @@ import (
 //	                 ^            |  (transient error, or unknown)
 //	                 +-- unsent <-+
 //
-// The rules (docs: design/protocol.md, "Sessions"):
+// The rules (docs: design/appends.md, "Sessions"):
 //   - A sequence number that may have been sent with some content is never reused for another append. Only the last append
 //     can release its number, and only if none of its attempts can have been appended.
 //   - After a failure nothing is sent until every attempt in flight has a response. Then all are sent again, in order.

@@ -39,7 +39,7 @@ type row struct {
 	err      *Error
 }
 
-// model is a log with sessions, by the rules of docs: design/protocol.md, "Sessions".
+// model is a log with sessions, by the rules of docs: design/appends.md, "Sessions".
 type model struct {
 	entries  []string
 	sessions map[uint64]*remembered

@@ -1935,7 +1935,7 @@ func (x *HistoryResponse) GetLeaders() []*LeadershipRecord {
 	return nil
 }
 
-// Settings that all members share, from the log entry that sets them on (docs/design/protocol.md, "Sessions").
+// Settings that all members share, from the log entry that sets them on (docs/design/appends.md, "Sessions").
 type Settings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 for the first settings, one more for each change.

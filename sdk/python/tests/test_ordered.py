@@ -27,7 +27,7 @@ def rejection(reason: Reason, code: int = 9, **metadata: int) -> AttemptError:
 
 @dataclass
 class Log:
-    """What the log does with numbered calls (docs: design/protocol.md, "Sessions")."""
+    """What the log does with numbered calls (docs: design/appends.md, "Sessions")."""
 
     entries: list[bytes] = field(default_factory=list)
     session: int = 0

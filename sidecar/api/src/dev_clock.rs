@@ -1,4 +1,5 @@
-//! The socket on which `synod dev` advances the clocks of its members. No other member has it (docs: design/time.md,
+//! The socket on which `synod dev` advances the clocks of its members. No other member has it
+//! (docs: design/state.md,
 //! "Time in a dev cluster").
 //!
 //! | `POST` | member | effect |

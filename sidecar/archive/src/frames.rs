@@ -1,5 +1,5 @@
 //! The container of a history file's parts. Its frames have a fixed size and there is no header, so one ranged request reads
-//! any bytes of the file (docs: design/tiering.md, "Encryption of history files").
+//! any bytes of the file (docs: design/backup.md, "Encryption of history files").
 //!
 //! ```text
 //!  part   frames | xxh3-128 of them

@@ -1,4 +1,4 @@
-//! History files in an archive: whole and ranged reads, verification, copies and repair (docs: design/tiering.md).
+//! History files in an archive: whole and ranged reads, verification, copies and repair (docs: design/backup.md).
 
 use crate::catalog::ObjectInfo;
 use crate::error::{Error, Result};

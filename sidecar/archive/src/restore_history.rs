@@ -1,4 +1,4 @@
-//! The new log's own archive, into which a restore copies the files that were remote at its source (docs: design/tiering.md).
+//! The new log's own archive, into which a restore copies the files that were remote at its source (docs: design/backup.md).
 
 use crate::catalog::Catalog;
 use crate::error::{Error, Result};

@@ -1,4 +1,4 @@
-//! `tiering`: whether members may keep old history files only in the archive (docs: design/tiering.md).
+//! `tiering`: whether members may keep old history files only in the archive (docs: design/backup.md).
 
 use crate::admin_request::Options;
 use crate::output::print_change;

@@ -1,5 +1,5 @@
 //! Arithmetic for apply, which must neither panic in a release nor hide a bug in a test
-//! (docs: design/replicated-state.md, "Invariants").
+//! (docs: design/state.md, "Invariants").
 
 use crate::settings::nanos;
 use core::time::Duration;

@@ -1,6 +1,6 @@
 //! Mutants: bugs that the mutation tests inject, one at a time, to show that the tests detect them. Compiled only with
-//! the feature `mutants`. The list is that of docs: design/protocol.md, "Mutants", plus bugs that the simulator
-//! once found in this code.
+//! the feature `mutants`. They break the rules of the design, or repeat bugs that the simulator once found in
+//! this code (docs: design/testing.md, "Mutants").
 
 use core::sync::atomic::{AtomicUsize, Ordering};
 

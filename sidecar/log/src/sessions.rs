@@ -1,5 +1,5 @@
 //! Sessions: the table of outcomes that makes a retried append take effect exactly once (docs:
-//! design/protocol.md, "Sessions: exactly once"; Ongaro's thesis, section 6.3).
+//! design/appends.md, "Sessions: exactly once"; Ongaro's thesis, section 6.3).
 
 pub use crate::state_machine::IdentityRejected;
 
@@ -50,7 +50,7 @@ impl SessionOperation {
     }
 }
 
-/// How duplicate commands are detected (docs: design/protocol.md, "Sessions: exactly once").
+/// How duplicate commands are detected (docs: design/appends.md, "Sessions: exactly once").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Identity {
     /// A duplicate cannot be detected, so Synod never sends such a command again.

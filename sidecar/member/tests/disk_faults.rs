@@ -206,7 +206,7 @@ fn acknowledged_commits_survive_every_power_cut_with_late_background_work() {
 }
 
 /// Property: an error of any operation causes an error of a commit or a start, never an acknowledgement or a
-/// panic; and the next start finds what was acknowledged (docs: design/protocol.md, "Integrity": nothing is retried
+/// panic; and the next start finds what was acknowledged (docs: design/recovery.md, "Integrity": nothing is retried
 /// on the same handle).
 #[test]
 #[ignore = "suite: workspace"]

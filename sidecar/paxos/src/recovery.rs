@@ -1,5 +1,5 @@
 //! Recovery from a quorum that is lost permanently: the survivors' disks become the beginning of a new cluster
-//! (docs: design/protocol.md, "Disaster recovery").
+//! (docs: design/recovery.md, "Disaster recovery").
 //!
 //! Consensus cannot tell what the lost members had chosen. An administrator decides to continue without them and
 //! attests that they are destroyed. An entry after everything that was kept records that decision.

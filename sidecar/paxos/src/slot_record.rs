@@ -40,7 +40,7 @@ pub(crate) fn value_bytes(records: &[SlotRecord]) -> usize {
 }
 
 /// Returns the xxh3-64 of cluster id, slot, ballot and value, so that a record read from the wrong location, or of
-/// another cluster, does not pass for this one (docs: design/protocol.md, "Integrity"; reference/reliability.md, fault 6).
+/// another cluster, does not pass for this one (docs: design/recovery.md, "Integrity"; reference/reliability.md, fault 6).
 pub fn checksum(cluster: ClusterId, slot: Slot, ballot: Ballot, value: &[u8]) -> u64 {
     let mut hash = Xxh3::new();
     hash.update(&cluster.0);

@@ -94,7 +94,7 @@ pub enum Write {
     /// is the reason.
     Quarantined(String),
     /// Whether the disk may have forgotten its last votes. The storage sets this when the end of its
-    /// WAL is unreadable, and the core clears it (docs: design/protocol.md, "An undecided WAL record").
+    /// WAL is unreadable, and the core clears it (docs: design/recovery.md, "An undecided WAL record").
     Undecided(bool),
 }
 
@@ -309,7 +309,7 @@ impl WriteBatch {
 /// A storage engine.
 pub trait Storage {
     /// Why a write failed. A failed write or sync ends the process; nothing is retried on the same handle
-    /// (docs: design/protocol.md, "Integrity").
+    /// (docs: design/recovery.md, "Integrity").
     type Error;
 
     /// Makes all of `writes` and the write counter durable in one transaction, synced before it returns. Does

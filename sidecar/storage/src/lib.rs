@@ -16,7 +16,7 @@
 //!  fetched    offset  -> a part of a snapshot                   while it is fetched; of the newest segment only
 //! ```
 //! Each commit is one transaction with redb's two-phase commit (docs: design/durability.md, "The database"). After a
-//! failed commit nothing is retried on the same handle: the process ends (docs: design/protocol.md, "Integrity").
+//! failed commit nothing is retried on the same handle: the process ends (docs: design/recovery.md, "Integrity").
 //! docs/design/storage.md has the full layout.
 
 /// Whether a mutant is enabled, as in the core.

@@ -283,7 +283,7 @@ fn fill_required_meta(meta: &mut redb::Table<'_, &'static str, &'static [u8]>) -
 
 /// Raises the incarnation. On an empty disk it also mints the member id, which makes the first segment valid.
 /// The write counter does not change: a start must not make up for a write that a restored copy lacks (docs:
-/// design/protocol.md, "Identity and amnesia").
+/// design/recovery.md, "Identity and amnesia").
 fn begin_incarnation(segment: &Segment) -> Result<(), StorageError> {
     let transaction = begin(&segment.database)?;
     {

@@ -182,7 +182,7 @@ counter!(
     "inc"
 );
 counter!(
-    /// A member's durable write counter `w`: raised by every write, never reset (docs: design/protocol.md, "Identity
+    /// A member's durable write counter `w`: raised by every write, never reset (docs: design/recovery.md, "Identity
     /// and amnesia").
     WriteCounter,
     "w"
@@ -251,7 +251,7 @@ impl fmt::Debug for Ballot {
 }
 
 /// Wall-clock time at the leader when an entry was proposed: microseconds since the beginning of 1970 (UTC).
-/// Only due times depend on it, and never on one member's clock (docs: design/time.md, "Timers").
+/// Only due times depend on it, and never on one member's clock (docs: design/state.md, "Timers").
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
 #[cbor(transparent)]
 pub struct Time(#[n(0)] pub u64);

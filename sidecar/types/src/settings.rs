@@ -1,5 +1,5 @@
 //! Settings that every member must apply alike and that an administrator may change. They are replicated and
-//! versioned, and a log entry changes them (docs: design/protocol.md, "Sessions": limits are part of the replicated
+//! versioned, and a log entry changes them (docs: design/appends.md, "Sessions": limits are part of the replicated
 //! configuration, never a flag).
 
 use core::time::Duration;

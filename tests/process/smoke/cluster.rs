@@ -47,7 +47,7 @@ async fn three_members_keep_one_log() {
 }
 
 /// A request's entries share one slot; a condition is checked when it is applied
-/// (docs: design/protocol.md, "Sessions").
+/// (docs: design/appends.md, "Sessions").
 #[tokio::test(flavor = "multi_thread")]
 async fn batch_appends_are_atomic() {
     let cluster = Cluster::start_formed(1).await;

@@ -1,5 +1,5 @@
-//! Sessions, keys, freshness of reads and settings, from the view of an application (docs: design/protocol.md,
-//! "Sessions: exactly once" and "Leases and reads").
+//! Sessions, keys, freshness of reads and settings, from the view of an application (docs: design/appends.md,
+//! "Sessions: exactly once"; design/protocol.md, "Leases and reads").
 
 use crate::common::long_timeout;
 use crate::common::read_all;
@@ -221,7 +221,7 @@ async fn a_closed_client_is_forgotten() {
     }
 }
 
-/// docs: design/protocol.md, "Sessions": rows contain the payload's digest; a number beyond the next one is rejected.
+/// docs: design/appends.md, "Sessions": rows contain the payload's digest; a number beyond the next one is rejected.
 #[tokio::test(flavor = "multi_thread")]
 async fn other_content_and_gaps_are_rejected() {
     let cluster = Cluster::start_formed(3).await;

@@ -149,7 +149,7 @@ struct VolumesReport {
 
 /// Property: a member whose volume was wiped, rolled back to an older copy or swapped with another's never
 /// speaks for anything that it may have forgotten, and afterwards there are three working voters again (docs:
-/// design/protocol.md, "Identity and amnesia").
+/// design/recovery.md, "Identity and amnesia").
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: torture"]
 async fn volumes_that_change_under_their_members() {

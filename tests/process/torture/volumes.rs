@@ -1,4 +1,4 @@
-//! Volumes that return empty, as an older copy, or at another member's place (docs: design/protocol.md, "Identity
+//! Volumes that return empty, as an older copy, or at another member's place (docs: design/recovery.md, "Identity
 //! and amnesia"; reference/reliability.md, faults 25 to 27 and 32).
 //!
 //! The test also plays the operator: it removes a member whose volume is lost, and lets the empty one join.

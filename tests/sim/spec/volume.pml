@@ -1,5 +1,5 @@
 /* One member's volume: its WAL, its write counter, an old copy of it, and the handshake with two peers
- * (docs: design/protocol.md, "Identity and amnesia"). This model establishes what log.pml assumes of a disk.
+ * (docs: design/recovery.md, "Identity and amnesia"). This model establishes what log.pml assumes of a disk.
  *
  * Properties:
  *   1. An active member has every promise that it has given, and every configuration that it has stored.

@@ -1,5 +1,5 @@
 //! `kubectl synod admin fork`: makes a copy that was restored from another namespace a log of its own
-//! (docs: design/identity.md, "Copies in another namespace").
+//! (docs: design/recovery.md, "Copies in another namespace").
 //!
 //! It deletes the restored objects, waits for the operator's new pods, and recovers the log from the copied volumes. If it
 //! is interrupted, running it again continues.

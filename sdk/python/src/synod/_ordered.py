@@ -4,7 +4,7 @@
                   ^            |  (transient error, or unknown)
                   +- pending <-+
 
-The rules (docs: design/appends.md, "Sequence numbers"; design/protocol.md, "Sessions"):
+The rules (docs: design/appends.md, "Sequence numbers"; design/appends.md, "Sessions"):
 
 - A sequence number that may have been sent with some content is never reused for other content. Only the last append can
   release its number, and only if none of its attempts can have been appended.

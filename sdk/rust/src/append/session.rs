@@ -6,7 +6,7 @@
 //!                  +- pending <-+
 //! ```
 //!
-//! The rules, which every part must keep (docs: design/appends.md, "Sequence numbers"; design/protocol.md, "Sessions"):
+//! The rules, which every part must keep (docs: design/appends.md, "Sequence numbers"; design/appends.md, "Sessions"):
 //! - A number that may have been sent with some content is never given to another request. A request gives its
 //!   number back only if it was never sent, or if every attempt was certainly not appended. Only the last
 //!   number can be given back.

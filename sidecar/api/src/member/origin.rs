@@ -1,5 +1,5 @@
 //! Records on the volume in which Kubernetes namespace its member runs, and so recognises a volume that was restored into
-//! another one (docs: design/identity.md, "Copies in another namespace").
+//! another one (docs: design/recovery.md, "Copies in another namespace").
 //!
 //! The file has one line: member id, namespace, checksum. It applies to that member only, so a recovery or a reset of the
 //! volume, which gives it a new id, voids the record without a second write.

@@ -1,5 +1,5 @@
 //! Ends a watch at a member that is cut off, which its client could not tell from a log without changes
-//! (docs: design/locks.md, "Watches need a leader").
+//! (docs: design/state.md, "Watches need a leader").
 
 use super::{ResponseStream, Service};
 use futures::StreamExt;

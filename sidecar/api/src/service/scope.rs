@@ -126,7 +126,7 @@ impl Remote {
     }
 
     /// Retention keeps an entry until it is due, so the limit of the grant's hold applies to delays
-    /// (docs: design/time.md, "Timers").
+    /// (docs: design/state.md, "Timers").
     fn check_delays(&self, entries: &[EntryView<'_>]) -> Result<()> {
         let Some(limit) = self.principal.grant.quota.retention_hold() else { return Ok(()) };
         let delay = |entry: &EntryView<'_>| match entry.due.as_ref()? {

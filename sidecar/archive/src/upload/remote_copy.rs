@@ -1,4 +1,4 @@
-//! Verifies the copy of a history file that members rely on, and repairs it from any other (docs: design/tiering.md).
+//! Verifies the copy of a history file that members rely on, and repairs it from any other (docs: design/backup.md).
 
 use super::source::{Source, read_part};
 use crate::error::Result;

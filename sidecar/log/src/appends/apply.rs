@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 impl SystemState {
     /// Applies an append, and adds its entries to `entries`. The lookup comes before every condition, so that a
-    /// duplicate gets the first response (docs: design/protocol.md, "Sessions").
+    /// duplicate gets the first response (docs: design/appends.md, "Sessions").
     pub(crate) fn append(
         &mut self,
         append: Append,

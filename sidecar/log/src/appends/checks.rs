@@ -1,4 +1,4 @@
-//! Decides conditions and indexed keys (docs: design/protocol.md, "Conditions and keys").
+//! Decides conditions and indexed keys (docs: design/appends.md, "Conditions and keys").
 //!
 //! A condition or key is decided in two steps. The resolver has its member's tag index searched, and writes
 //! the result into the command as an [`IndexCheck`]. Apply searches the rest of the log in the conflict window. So apply

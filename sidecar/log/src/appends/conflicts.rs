@@ -1,5 +1,5 @@
 //! The conflict window: the terms of the newest entries, with which apply decides what a member's index could not know
-//! yet (docs: design/protocol.md, "Conditions and keys"). It follows FoundationDB's resolver (Zhou et al., SIGMOD 2021,
+//! yet (docs: design/appends.md, "Conditions and keys"). It follows FoundationDB's resolver (Zhou et al., SIGMOD 2021,
 //! section 2.4.2).
 
 use crate::encoding::{Decoded, Encoded};

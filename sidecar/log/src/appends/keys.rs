@@ -1,5 +1,5 @@
 //! What the state records of the idempotency keys in the tag index: enough to keep their entries for the deduplication
-//! window, and to know which keys may have been trimmed (docs: design/protocol.md, "Conditions and keys").
+//! window, and to know which keys may have been trimmed (docs: design/appends.md, "Conditions and keys").
 
 use crate::arithmetic::Minus;
 use crate::types::Index;

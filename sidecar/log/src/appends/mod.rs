@@ -1,4 +1,4 @@
-//! Appends: how entries get their indexes, exactly once and only if their conditions hold (docs: design/protocol.md, "Conditions and keys").
+//! Appends: how entries get their indexes, exactly once and only if their conditions hold (docs: design/appends.md, "Conditions and keys").
 //!
 //! | file | content |
 //! |---|---|

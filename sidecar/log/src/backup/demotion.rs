@@ -1,4 +1,4 @@
-//! Demotion: a log stops accepting writes, so that another one can take over (docs: design/protocol.md, "Demotion").
+//! Demotion: a log stops accepting writes, so that another one can take over (docs: design/backup.md, "Demotion").
 //!
 //! ```text
 //!   writable --prepare--> Prepared --commit--> Committed

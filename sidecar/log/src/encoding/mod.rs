@@ -1,5 +1,5 @@
 //! The encoding of commands and of the replicated state: CBOR (RFC 8949), which `minicbor` derives from their types (docs:
-//! design/replicated-state.md, "Encoding").
+//! design/state.md, "Encoding").
 //!
 //! Each field and variant has a number, `#[n(3)]`, which never changes and is never reused. A new field takes the next number, and is
 //! an `Option` or has `skip_if = "is_default"`. While it is unset, the bytes are those that the previous version writes. An operation

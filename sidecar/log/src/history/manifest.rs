@@ -52,7 +52,7 @@ pub struct Content {
 }
 
 /// The key that encrypts a file in the archive. It follows from the file's bytes, and not from their digest (docs:
-/// design/tiering.md, "Encryption of history files").
+/// design/backup.md, "Encryption of history files").
 #[derive(Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(transparent)]
 pub struct FileKey(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 32]);
@@ -83,7 +83,7 @@ impl Default for Layout {
     }
 }
 
-/// The copy of a file on which members may rely in place of their own (docs: design/tiering.md).
+/// The copy of a file on which members may rely in place of their own (docs: design/backup.md).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
 pub enum RemoteCopy {

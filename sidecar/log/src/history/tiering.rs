@@ -1,4 +1,4 @@
-//! When members may keep only the tables of a file, and when the log no longer depends on its archive (docs: design/tiering.md).
+//! When members may keep only the tables of a file, and when the log no longer depends on its archive (docs: design/backup.md).
 //!
 //! ```text
 //!   None --read back--> Verified <--lost, repaired--> Damaged       only a verified file is evicted

@@ -1,4 +1,4 @@
-//! The recent arrivals and ends of holders, for watches (docs: design/locks.md, "Watching locks").
+//! The recent arrivals and ends of holders, for watches (docs: design/state.md, "Watching locks").
 //!
 //! They are a by-product of apply, and no decision depends on them. A snapshot leaves them out, so a member that has loaded one
 //! remembers fewer than its peers.

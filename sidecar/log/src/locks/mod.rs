@@ -1,4 +1,4 @@
-//! Locks with fencing tokens (docs: design/locks.md, "Waiters").
+//! Locks with fencing tokens (docs: design/state.md, "Waiters").
 //!
 //! A lock is a queue of contenders, of which the first holds it. Each has a TTL in log time, which a handover does not
 //! restart, as with etcd's leases: so a client always knows a time before which its TTL did not begin.

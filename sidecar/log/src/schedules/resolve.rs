@@ -1,4 +1,4 @@
-//! What the leader proposes for a schedule (docs: design/time.md, "Schedules").
+//! What the leader proposes for a schedule (docs: design/state.md, "Schedules").
 
 use super::Schedule;
 use super::command::{

@@ -1,4 +1,4 @@
-//! The hash chain over the applied slots, by which members detect divergence (docs: design/protocol.md, "Integrity").
+//! The hash chain over the applied slots, by which members detect divergence (docs: design/recovery.md, "Integrity").
 
 use crate::types::{Index, Slot};
 use crate::violation::{Violation, ensure, ensure_le};

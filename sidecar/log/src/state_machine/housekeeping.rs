@@ -118,7 +118,8 @@ impl SystemState {
     /// By how much a batch advances log time, if the time `passed` since the last batch.
     ///
     /// While a consumer may expire, a log with a leader has a batch for each eighth of the expiry. A much longer gap was an
-    /// outage, in which the consumer's owner could not renew it, so it does not count (docs: design/time.md, "Log time").
+    /// outage, in which the consumer's owner could not renew it, so it does not count
+    /// (docs: design/state.md, "Log time").
     pub fn limit_time_advance(&self, passed: Duration) -> Duration {
         let Some(expiry) = self.consumers.shortest_expiry() else { return passed };
         let batch_interval = (expiry / POINTS_PER_MAX_AGE).max(MIN_BATCH_INTERVAL);

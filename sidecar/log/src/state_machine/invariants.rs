@@ -1,4 +1,4 @@
-//! What holds for the replicated state after every slot (docs: design/replicated-state.md, "Invariants"). Each part
+//! What holds for the replicated state after every slot (docs: design/state.md, "Invariants"). Each part
 //! states its own invariants, beside its fields.
 
 use super::SystemState;

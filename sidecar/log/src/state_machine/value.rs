@@ -75,7 +75,7 @@ pub enum Value {
         #[n(0)]
         through: Slot,
     },
-    /// A quorum was lost permanently: from the next slot on only these members vote (docs: design/protocol.md, "Disaster
+    /// A quorum was lost permanently: from the next slot on only these members vote (docs: design/recovery.md, "Disaster
     /// recovery"). Only a recovery creates this value; no leader proposes it.
     #[n(6)]
     Recovered {

@@ -1,5 +1,5 @@
 //! What a rolling upgrade needs of the derived encoding, and what hostile input can do to it
-//! (docs: design/replicated-state.md, "Encoding").
+//! (docs: design/state.md, "Encoding").
 
 use super::invariants::populated;
 use super::*;

@@ -38,7 +38,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     /// Property: a command in a session adds its entries at most once; every later response to it is the first
-    /// one or an explicit rejection; the table stays within its bounds. Source: docs: design/protocol.md, "Sessions".
+    /// one or an explicit rejection; the table stays within its bounds. Source: docs: design/appends.md, "Sessions".
     #[test]
     fn append_with_an_identity_takes_effect_at_most_once(acts in prop::collection::vec(step(), 1..300)) {
         let mut state = state(Limits { session_rows: 16, session_idle: Duration::from_secs(9), ..Limits::default() });

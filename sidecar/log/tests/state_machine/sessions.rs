@@ -1,4 +1,4 @@
-//! docs: design/protocol.md, "Sessions: exactly once": duplicates are detected at apply, from replicated state.
+//! docs: design/appends.md, "Sessions: exactly once": duplicates are detected at apply, from replicated state.
 
 use super::*;
 

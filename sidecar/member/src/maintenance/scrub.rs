@@ -1,5 +1,5 @@
 //! The scrubber: rereads the whole log in the background at intervals, and has damaged slot records repaired from peers
-//! (docs: design/storage.md, "The scrubber"; design/protocol.md, "Integrity").
+//! (docs: design/storage.md, "The scrubber"; design/recovery.md, "Integrity").
 
 use crate::maintenance::checkpoints::Checkpoints;
 use crate::maintenance::file_store::local::Pacer;

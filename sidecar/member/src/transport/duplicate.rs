@@ -1,5 +1,5 @@
 //! Rejects a second process with the id of a running member, such as one started on a copy of its volume (docs:
-//! design/protocol.md, "Identity and amnesia").
+//! design/recovery.md, "Identity and amnesia").
 
 use super::Context;
 use std::time::Duration;

@@ -20,7 +20,8 @@ pub fn now() -> Instant {
     Instant(seconds.saturating_mul(1_000_000_000).saturating_add(nanos))
 }
 
-/// Microseconds by which a dev cluster has advanced the wall clock; 0 in any other process (docs: design/time.md, "Time
+/// Microseconds by which a dev cluster has advanced the wall clock; 0 in any other process
+/// (docs: design/state.md, "Time
 /// in a dev cluster").
 static DEV_OFFSET: AtomicU64 = AtomicU64::new(0);
 
@@ -34,7 +35,8 @@ pub fn with_dev_offset(time: Time) -> Time {
     Time(time.0.saturating_add(DEV_OFFSET.load(Ordering::Relaxed)).min(Time::LATEST.0))
 }
 
-/// The wall clock's time. It may go backwards, so no decision depends on one clock (docs: design/time.md, "Timers").
+/// The wall clock's time. It may go backwards, so no decision depends on one clock
+/// (docs: design/state.md, "Timers").
 pub fn wall_time() -> Time {
     with_dev_offset(system_time())
 }

@@ -1,4 +1,4 @@
-//! docs: design/protocol.md, "Integrity": chains are compared, and a member is quarantined only when it differs from an
+//! docs: design/recovery.md, "Integrity": chains are compared, and a member is quarantined only when it differs from an
 //! agreeing quorum; reference/reliability.md, fault 57.
 
 use super::append;

@@ -1,4 +1,4 @@
-//! Copies of a member's volume (docs: design/protocol.md, "Identity and amnesia").
+//! Copies of a member's volume (docs: design/recovery.md, "Identity and amnesia").
 
 use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, TERM_KEY, m};

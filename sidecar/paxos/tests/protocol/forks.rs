@@ -1,4 +1,4 @@
-//! docs: design/protocol.md, "Forks": a sole voter that was rolled back and ran in isolation harms no other member.
+//! docs: design/recovery.md, "Forks": a sole voter that was rolled back and ran in isolation harms no other member.
 
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, genesis, m};

@@ -1,4 +1,4 @@
-//! Slot records that one disk has lost and others still have (docs: design/protocol.md, "Integrity").
+//! Slot records that one disk has lost and others still have (docs: design/recovery.md, "Integrity").
 
 use super::{batch, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};

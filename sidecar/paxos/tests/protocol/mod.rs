@@ -291,7 +291,7 @@ fn lost_bootstrap_member_does_not_block_a_join() {
     let roles = [lab.status(1).role, lab.status(3).role];
     assert!(roles.contains(&Role::Leader), "{roles:?}");
     assert!(lab.member(3).disk.genesis_confirmed, "it is on disk");
-    // Its disk may be an old copy, of which only a slow peer knows (docs: design/identity.md, "Write counters").
+    // Its disk may be an old copy, of which only a slow peer knows (docs: design/recovery.md, "Write counters").
     assert!(waited >= crate::common::lab::genesis(3).settings.election.timeout, "it waited for {waited:?}");
 }
 

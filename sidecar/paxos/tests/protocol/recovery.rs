@@ -1,4 +1,4 @@
-//! docs: design/protocol.md, "Disaster recovery".
+//! docs: design/recovery.md, "Disaster recovery".
 
 use super::{append, batch, payload_texts};
 use crate::common::lab::{Lab, accepted, ballot, m};

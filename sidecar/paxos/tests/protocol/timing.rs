@@ -106,7 +106,8 @@ fn consumer_expires_in_an_idle_log() {
     assert_eq!(lab.status(1).chosen_through, slot);
 }
 
-/// No consumer expires because of an outage of the log, during which it cannot show activity (docs: design/time.md, "Log time").
+/// No consumer expires because of an outage of the log, during which it cannot show activity
+/// (docs: design/state.md, "Log time").
 #[test]
 fn a_consumer_outlives_an_outage() {
     let expiry = Duration::from_secs(16);

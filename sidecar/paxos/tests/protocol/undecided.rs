@@ -1,4 +1,4 @@
-//! docs: design/protocol.md, "An undecided WAL record".
+//! docs: design/recovery.md, "An undecided WAL record".
 
 use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};

@@ -1,5 +1,5 @@
 //! Enables each mutant of `sidecar/log/src/mutants.rs` on its own, and reports which test detects it and how
-//! soon (docs: design/protocol.md, "Mutants"; reference/reliability.md, "Mutation").
+//! soon (docs: design/testing.md, "Mutants"; reference/reliability.md, "Mutation").
 //!
 //! The simulator runs first, then the core's own tests. All of them are built with the feature `mutants`, and
 //! the bug is selected at run time.
@@ -185,7 +185,7 @@ fn main() -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    /// docs: design/protocol.md, "Mutants": at least forty.
+    /// docs: design/testing.md, "Mutants": at least forty.
     #[test]
     fn mutant_list_parses() {
         let names = super::mutant_names();

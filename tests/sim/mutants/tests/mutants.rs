@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-/// Property: the simulator and the core's tests detect these bugs (docs: design/protocol.md, "Mutants"), and
+/// Property: the simulator and the core's tests detect these bugs (docs: design/testing.md, "Mutants"), and
 /// find nothing without one.
 #[test]
 #[ignore = "suite: mutants"]

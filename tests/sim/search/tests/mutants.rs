@@ -37,7 +37,7 @@ fn build() -> PathBuf {
     workspace_root().join("target/debug/synod-search-mutants")
 }
 
-/// Property: the search finds each of these bugs (docs: design/protocol.md, "Mutants"), and the same program
+/// Property: the search finds each of these bugs (docs: design/testing.md, "Mutants"), and the same program
 /// finds nothing without one.
 #[test]
 #[ignore = "suite: mutants"]

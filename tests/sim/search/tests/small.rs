@@ -108,7 +108,7 @@ fn reductions_hide_nothing_during_a_promotion() {
     assert!(with.states < without.states);
 }
 
-/// docs: design/protocol.md, "An undecided WAL record": a lost tail, a real handshake, heartbeats, and another leader.
+/// docs: design/recovery.md, "An undecided WAL record": a lost tail, a real handshake, heartbeats, and another leader.
 #[test]
 #[ignore = "suite: search"]
 fn a_follower_loses_the_end_of_its_wal() {

@@ -23,7 +23,7 @@ fn no_leader() -> RequestError {
     rejected(Reason::NoLeader)
 }
 
-/// A log with sessions, by the rules of docs: design/protocol.md, "Sessions".
+/// A log with sessions, by the rules of docs: design/appends.md, "Sessions".
 #[derive(Default)]
 struct Log {
     entries: Vec<Bytes>,
@@ -259,7 +259,7 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// docs: design/protocol.md, "Sessions: exactly once"; reference/reliability.md, faults 39 and 40: the entry of an
+    /// docs: design/appends.md, "Sessions: exactly once"; reference/reliability.md, faults 39 and 40: the entry of an
     /// acknowledged request is in the log once, at its index, in the order of the requests. That of a rejected request
     /// never is, and no entry is there twice.
     #[test]

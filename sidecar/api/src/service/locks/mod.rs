@@ -1,4 +1,4 @@
-//! Locks with fencing tokens (docs: design/locks.md, "Waiters").
+//! Locks with fencing tokens (docs: design/state.md, "Waiters").
 
 mod acquire;
 mod prefix_watch;

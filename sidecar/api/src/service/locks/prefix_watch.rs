@@ -1,5 +1,5 @@
 //! The watch of the locks with a prefix: list them page by page, and replay the changes since the first page
-//! (docs: design/locks.md, "Watching locks").
+//! (docs: design/state.md, "Watching locks").
 //!
 //! A watch keeps only its position, so a slow reader costs no memory. If the changes that it needs are forgotten, it lists again.
 

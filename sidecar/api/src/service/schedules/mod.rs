@@ -1,4 +1,4 @@
-//! Schedules: entries that the leader appends by a cron expression (docs: design/time.md, "Schedules").
+//! Schedules: entries that the leader appends by a cron expression (docs: design/state.md, "Schedules").
 
 mod calendar;
 mod ticker;

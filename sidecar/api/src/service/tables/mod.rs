@@ -1,4 +1,4 @@
-//! Tables: the last entries of a category's streams (docs: design/locks.md, "Tables").
+//! Tables: the last entries of a category's streams (docs: design/state.md, "Tables").
 
 mod watch;
 

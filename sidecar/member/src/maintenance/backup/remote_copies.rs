@@ -1,4 +1,4 @@
-//! Reads history files back from the archive before they may be evicted, and again when they seem lost (docs: design/tiering.md).
+//! Reads history files back from the archive before they may be evicted, and again when they seem lost (docs: design/backup.md).
 
 use super::control::PROPOSAL_TIMEOUT;
 use super::source::MemberSource;

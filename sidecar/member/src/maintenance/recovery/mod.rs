@@ -1,4 +1,4 @@
-//! Disaster recovery from a permanently lost quorum, in place on a surviving member (docs: design/protocol.md, "Disaster
+//! Disaster recovery from a permanently lost quorum, in place on a surviving member (docs: design/recovery.md, "Disaster
 //! recovery"; design/recovery.md, "Recovery in place").
 //!
 //! ```text

@@ -1,4 +1,4 @@
-//! Pages of evicted entries (docs: design/tiering.md, "Cold reads"). An attempt to read one fails with the blocks that
+//! Pages of evicted entries (docs: design/storage.md, "Cold reads"). An attempt to read one fails with the blocks that
 //! it needs. They are fetched while the reader holds nothing that other reads need, and the next attempt has them.
 
 use crate::replica::driver::PageSize;

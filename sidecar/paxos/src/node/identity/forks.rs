@@ -1,4 +1,4 @@
-//! Logs that have forked from each other (docs: design/protocol.md, "Forks").
+//! Logs that have forked from each other (docs: design/recovery.md, "Forks").
 //!
 //! Paxos cannot fork. But a volume that is rolled back to a time when its member was the only voter, and that starts while
 //! no peer can reach it, chooses other values for slots that were chosen before. Its counters may then overtake those that

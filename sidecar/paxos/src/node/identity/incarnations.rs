@@ -1,5 +1,5 @@
 //! Processes that have greeted this member with a newer incarnation of a peer and have not passed their handshake
-//! (docs: design/protocol.md, "Identity and amnesia").
+//! (docs: design/recovery.md, "Identity and amnesia").
 //!
 //! Such a process is either a restart or a copy beside the running original. After a restart, a late vote of the
 //! earlier incarnation must not count, since the disk may have lost it and the handshake could not check for it.

@@ -537,7 +537,7 @@ impl Node {
         }
     }
 
-    /// Whether enough peers have responded without finding this disk behind (docs: design/identity.md, "Write counters").
+    /// Whether enough peers have responded without finding this disk behind (docs: design/recovery.md, "Write counters").
     ///
     /// Until the timeout that takes all of them, since the one that remembers the most may be the slowest. They include the
     /// listed and the connected peers, because the disk under suspicion must not choose its own witnesses: a copy from the

@@ -1,4 +1,4 @@
-//! A member whose WAL ends in unreadable records, which may have held acknowledged votes (docs: design/protocol.md, "An undecided
+//! A member whose WAL ends in unreadable records, which may have held acknowledged votes (docs: design/recovery.md, "An undecided
 //! WAL record"; Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018). `tests/sim/spec/log.pml` is
 //! the model.
 //!

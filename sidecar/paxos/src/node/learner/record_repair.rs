@@ -1,5 +1,5 @@
-//! Slot records of applied slots that this disk has lost, fetched from other members (docs: design/protocol.md, "Integrity";
-//! design/identity.md, "Missing slot records").
+//! Slot records of applied slots that this disk has lost, fetched from other members (docs: design/recovery.md, "Integrity";
+//! design/recovery.md, "Missing slot records").
 
 use super::catch_up::CatchUp;
 use crate::messages::{LearnRequest, Window};

@@ -1,4 +1,4 @@
-//! Comparing chains: members that applied the same log to different states must stop (docs: design/protocol.md,
+//! Comparing chains: members that applied the same log to different states must stop (docs: design/recovery.md,
 //! "Integrity"; reference/reliability.md, fault 57).
 
 use super::Proposer;

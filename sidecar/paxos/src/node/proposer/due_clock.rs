@@ -1,5 +1,5 @@
 //! The leader derives the due clock and the times of entries from the voters' clocks (docs: design/protocol.md, "Delayed
-//! jobs"; design/time.md, "Entry times").
+//! jobs"; design/state.md, "Entry times").
 
 use crate::log::due::ClockReading;
 use crate::log::{ClockOperation, Command, Operation, Value, due};

@@ -203,7 +203,7 @@ impl Node {
 }
 
 /// Whether a promise from `first` on lacks the record of a slot that its sender knows to be chosen. The sender
-/// cannot report what it has lost, so the promise is not complete (docs: design/identity.md, "Missing slot records").
+/// cannot report what it has lost, so the promise is not complete (docs: design/recovery.md, "Missing slot records").
 fn lacks_chosen_record(records: &[SlotRecord], first: Slot, chosen_through: Slot) -> bool {
     inject!(MissingPromised, return false);
     let mut next = first;

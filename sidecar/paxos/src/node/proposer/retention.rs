@@ -144,7 +144,7 @@ impl Proposer {
 
 impl Node {
     /// Proposes a batch that advances log time by `advance`, if this member leads. Only a dev cluster may call it: clients'
-    /// leases end early (docs: design/time.md, "Time in a dev cluster").
+    /// leases end early (docs: design/state.md, "Time in a dev cluster").
     pub fn skip_log_time(&mut self, advance: Duration) {
         let Some(proposer) = &mut self.proposer else { return };
         if !proposer.is_serving() {

@@ -1,4 +1,4 @@
-//! Keeps the conflict window from being overrun between a command's check and its slot (docs: design/protocol.md, "Conditions and
+//! Keeps the conflict window from being overrun between a command's check and its slot (docs: design/appends.md, "Conditions and
 //! keys"). An overrun is safe, but a command that is checked again waits in the queue again, and could starve.
 
 use crate::log::SystemState;

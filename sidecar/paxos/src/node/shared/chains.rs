@@ -1,4 +1,4 @@
-//! This member's chain at recent slots, and whether it matches the leader's (docs: design/protocol.md, "Integrity").
+//! This member's chain at recent slots, and whether it matches the leader's (docs: design/recovery.md, "Integrity").
 
 use crate::log::SystemState;
 use crate::messages::ChainPoint;

@@ -95,7 +95,7 @@ impl FaultScheduler {
             8..12 => Some(seen.saturating_sub(self.random.below(16))),
             _ => Some(seen),
         };
-        // With a key, a delayed attempt may pass once its conflict is trimmed (docs: design/protocol.md, "Conditions and keys").
+        // With a key, a delayed attempt may pass once its conflict is trimmed (docs: design/appends.md, "Conditions and keys").
         let retained_only = self.random.chance(200) && !matches!(identity, Some(Identity::Key { .. }));
         let ack = self.random.chance(300).then(|| self.pick_job(client)).flatten();
         let mut events =

@@ -1,5 +1,5 @@
 //! What each member must remember of the others' write counters, by which an old copy of a volume is quarantined
-//! (docs: design/protocol.md, "Identity and amnesia").
+//! (docs: design/recovery.md, "Identity and amnesia").
 //!
 //! This follows the messages that were delivered and not what members have stored: whatever a leader had heard
 //! when it sent a heartbeat is on the receiver's disk with its next write.

@@ -1,4 +1,4 @@
-//! What a lost WAL tail may take from a disk, and when its member may claim a complete disk again (docs: design/protocol.md, "An
+//! What a lost WAL tail may take from a disk, and when its member may claim a complete disk again (docs: design/recovery.md, "An
 //! undecided WAL record").
 //!
 //! Losing an entry takes several further faults in the right order. These checks fail at the first wrong step instead.

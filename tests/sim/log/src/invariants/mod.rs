@@ -2,14 +2,14 @@
 //!
 //! | property | file | source |
 //! |---|---|---|
-//! | the same chain at the same slot on every member | `agreement` | docs: design/protocol.md, "Integrity" |
+//! | the same chain at the same slot on every member | `agreement` | docs: design/recovery.md, "Integrity" |
 //! | a value is applied only when a quorum of conf(slot) has it on disk under one ballot | `chosen` | *Paxos Made Simple*, 2.2 |
 //! | what is promised on disk never goes down | `promises` | *Paxos Made Simple*, P1a |
 //! | fencing epochs and their ballots only grow | `epochs` | docs: design/protocol.md, "Leader", 4 |
 //! | no message is sent before the state that it reports is durable | `outgoing` | docs: design/protocol.md, "Acceptor"; reference/reliability.md, fault 1 |
-//! | a disk that shows less than it had acknowledged never votes again | `rollbacks`, `outgoing` | docs: design/protocol.md, "Identity and amnesia" |
-//! | a member that lacks a vote is undecided, and lacks no configuration | `lost_tails` | docs: design/protocol.md, "An undecided WAL record" |
-//! | an intact disk is never quarantined; followers remember each other's counters | `counters` | docs: design/protocol.md, "Identity and amnesia" |
+//! | a disk that shows less than it had acknowledged never votes again | `rollbacks`, `outgoing` | docs: design/recovery.md, "Identity and amnesia" |
+//! | a member that lacks a vote is undecided, and lacks no configuration | `lost_tails` | docs: design/recovery.md, "An undecided WAL record" |
+//! | an intact disk is never quarantined; followers remember each other's counters | `counters` | docs: design/recovery.md, "Identity and amnesia" |
 //! | a promise reports every vote under a lower ballot | `complete_promises` | *Paxos Made Simple*, 2.2, P2c |
 //! | one value per ballot and slot; a watermark covers only what was proposed or learnt | `proposals` | *Paxos Made Simple*, 2.2; docs: design/protocol.md, "Leader", 6 |
 //! | recovery proposes the highest-ballot value that was reported | `recovery` | *Paxos Made Simple*, 2.2; docs: design/protocol.md, "Leader", 3 |
@@ -24,7 +24,7 @@
 //! | an install keeps votes above its slot | `votes` | docs: design/protocol.md, "Snapshots", install |
 //! | a batch after a higher LeaderStart adds nothing | `epochs` | docs: design/consensus.md, "Settling earlier requests" |
 //! | a change of leader alone fails no command before its deadline | `early_failures` | docs: design/protocol.md, "Leader", 7 |
-//! | a slot record that was lost prevents promises until it heals | `outgoing` | docs: design/protocol.md, "Integrity" |
+//! | a slot record that was lost prevents promises until it heals | `outgoing` | docs: design/recovery.md, "Integrity" |
 //! | a subscriber's stream has no gap and no duplicate | `stream` | docs: reference/reliability.md, fault 43 |
 
 pub mod agreement;

@@ -66,7 +66,7 @@ fn check_votes(
 
 /// Checks a message from a member that was removed permanently, or that lost a record which is not applied. The
 /// first is no longer active, and the second must not promise until the record is healed (docs: design/protocol.md,
-/// "Configurations", "Integrity").
+/// "Configurations"; design/recovery.md, "Integrity").
 ///
 /// # Errors
 /// Returns a violation if it participates or promises.
@@ -90,7 +90,7 @@ pub fn check_blocked(member: &Member, message: &Message) -> Result<(), Violation
 }
 
 /// Checks a message from a member whose disk has lost acknowledged data. It has forgotten promises and votes,
-/// so no other member may rely on it again (docs: design/protocol.md, "Identity and amnesia").
+/// so no other member may rely on it again (docs: design/recovery.md, "Identity and amnesia").
 ///
 /// # Errors
 /// Returns a violation if it participates.

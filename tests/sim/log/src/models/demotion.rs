@@ -1,4 +1,4 @@
-//! A demoted log changes nothing that its successor would lack (docs: design/protocol.md, "Demotion").
+//! A demoted log changes nothing that its successor would lack (docs: design/backup.md, "Demotion").
 
 use super::transition::Transition;
 use crate::violation::{Violation, ensure};

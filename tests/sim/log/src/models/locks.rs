@@ -1,4 +1,4 @@
-//! One lock as a list of contenders (docs: design/locks.md, "Waiters"). Tokens grow, a client keeps the lock for as
+//! One lock as a list of contenders (docs: design/state.md, "Waiters"). Tokens grow, a client keeps the lock for as
 //! long as it may believe so and no longer than its TTL, waiters are served in order, and no append passes with an old
 //! token.
 

@@ -1,4 +1,5 @@
-//! No tick of a schedule is early or repeated, and only those that its policy drops are missing (docs: design/time.md,
+//! No tick of a schedule is early or repeated, and only those that its policy drops are missing
+//! (docs: design/state.md,
 //! "Schedules").
 
 use super::transition::{Intent, Transition};
