@@ -1,5 +1,5 @@
 //! Adopts objects that have lost their owner, as after `kubectl delete --cascade=orphan` or a restore into the same
-//! namespace. docs: design/operator.md, "Adoption".
+//! namespace. docs: design/operator-rules.md, "Adoption".
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta};
 use kube::api::Patch;
@@ -77,7 +77,8 @@ pub(super) async fn check_not_deleted(ctx: &Context, desired: &Desired) -> Resul
 }
 
 /// The managed fields of a StatefulSet that a restore tool has created, with the operator as the creator; `None` for any
-/// other object. Otherwise no apply could remove a field from the template. docs: design/operator.md, "Writing the StatefulSet".
+/// other object. Otherwise no apply could remove a field from the template. docs: design/operator-rules.md,
+/// "Writing the StatefulSet".
 fn managed_fields_after_restore(meta: &ObjectMeta) -> Option<Vec<ManagedFieldsEntry>> {
     let mut fields = meta.managed_fields.clone()?;
     if fields.iter().any(|entry| entry.manager.as_deref() == Some(FIELD_MANAGER)) {

@@ -1,7 +1,7 @@
 //! Rewrites the `managedFields` of a StatefulSet, so that the next apply leaves exactly the template of the spec.
 //!
 //! For example, `kubectl rollout undo` brings back a variable of the previous release. kubectl then owns that variable, and
-//! no apply of the operator would ever remove it. docs: design/operator.md, "Writing the StatefulSet".
+//! no apply of the operator would ever remove it. docs: design/operator-rules.md, "Writing the StatefulSet".
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ManagedFieldsEntry, ObjectMeta};
 use serde_json::Value;

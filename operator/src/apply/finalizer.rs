@@ -1,5 +1,5 @@
 //! The finalizer of a PaxosCluster. It lets the spec at the time of deletion decide whether the volumes are deleted.
-//! docs: design/operator.md, "Deleting volumes".
+//! docs: design/operator-rules.md, "Deleting volumes".
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Api;

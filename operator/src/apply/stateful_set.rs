@@ -127,7 +127,7 @@ fn awaits_rollout_slot(
 }
 
 /// Creates the StatefulSet and returns its generation. An apply would overwrite one, maybe of another size, that was created
-/// since the read; a create fails in that case. docs: design/operator.md, "Writing the StatefulSet".
+/// since the read; a create fails in that case. docs: design/operator-rules.md, "Writing the StatefulSet".
 async fn create(
     ctx: &Context,
     desired: &Desired,
@@ -179,7 +179,7 @@ async fn update(
 }
 
 /// Makes the operator's apply the owner of the whole template, because an apply removes only fields that no other
-/// write owns. docs: design/operator.md, "Writing the StatefulSet".
+/// write owns. docs: design/operator-rules.md, "Writing the StatefulSet".
 async fn take_over_fields(api: &Api<StatefulSet>, object: &mut Object) -> Result<(), Error> {
     let operation = format!("taking over the fields of StatefulSet {}", object.name);
     let live = api.get_metadata_opt(&object.name).await.map_err(Error::api(operation.as_str()))?;

@@ -216,7 +216,7 @@ fn mark_safe_to_evict(mut annotations: Map<String, Value>) -> Map<String, Value>
 
 /// Prefers separate hosts and zones. A required rule would leave a pod whose volume is pinned to a node
 /// pending forever. Spread constraints have no effect on nodes that lack one of their keys, which is the
-/// case wherever there are no zones (docs: design/operator.md, "Placement").
+/// case wherever there are no zones (docs: design/operator-rules.md, "Placement").
 fn anti_affinity(desired: &Desired) -> Value {
     let by = |weight: u32, key: &str| {
         let term = json!({ "topologyKey": key, "labelSelector": { "matchLabels": selector(&desired.name) } });

@@ -81,7 +81,7 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
 }
 
 /// The update strategy with the fallback on or off. Under both, only the operator restarts pods.
-/// docs: design/operator.md, "Rollouts".
+/// docs: design/operator-rules.md, "Rollouts".
 pub(crate) fn update_strategy(has_fallback: bool) -> Value {
     match has_fallback {
         true => json!({ "type": "RollingUpdate", "rollingUpdate": { "partition": FALLBACK_PARTITION } }),

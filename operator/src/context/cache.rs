@@ -14,7 +14,7 @@ use crate::plan::RoleLabel;
 use crate::validate::Desired;
 
 /// A cluster's objects as read from the API server. While the cluster is stable, they are reused until a watch reports a
-/// change. docs: design/operator.md, "Idle clusters".
+/// change. docs: design/operator-rules.md, "Idle clusters".
 #[derive(Clone)]
 pub struct ClusterObjects {
     pub(crate) set: Option<ObservedSet>,

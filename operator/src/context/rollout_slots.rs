@@ -1,5 +1,5 @@
 //! Limits how many clusters an operator upgrade rolls at once. The StatefulSet of a cluster that holds a slot is annotated,
-//! so the slot survives a restart of the operator. docs: design/operator.md, "Operator upgrades".
+//! so the slot survives a restart of the operator. docs: design/operator-rules.md, "Operator upgrades".
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,6 @@
 //! Deletes the connection ConfigMaps of logs that no longer exist. Kubernetes cannot, because an owner must be in the same
-//! namespace, and a finalizer would make the deletion of a PaxosCluster wait for the operator. docs: design/access.md,
+//! namespace, and a finalizer would make the deletion of a PaxosCluster wait for the operator. docs:
+//! design/clients.md,
 //! "The proxy".
 
 use std::sync::Arc;

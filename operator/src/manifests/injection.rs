@@ -1,5 +1,5 @@
 //! The MutatingAdmissionPolicy that adds the proxy to labelled pods. Its CEL is generated from the parts that
-//! `kubectl synod inject` uses. docs: design/access.md, "The proxy".
+//! `kubectl synod inject` uses. docs: design/clients.md, "The proxy".
 
 use serde_json::{Value, json};
 

@@ -1,4 +1,5 @@
-//! Decides which operator runs a PaxosCluster if several are installed for its namespace (docs: design/operator.md,
+//! Decides which operator runs a PaxosCluster if several are installed for its namespace
+//! (docs: design/operator-rules.md,
 //! "One operator for each cluster").
 //!
 //! Two installations would undo each other's changes endlessly. So the first one that reconciles a cluster writes the name

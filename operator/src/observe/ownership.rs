@@ -1,4 +1,5 @@
-//! Which objects belong to a PaxosCluster, and which ones it may adopt. docs: design/operator.md, "Adoption".
+//! Which objects belong to a PaxosCluster, and which ones it may adopt. docs: design/operator-rules.md,
+//! "Adoption".
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 

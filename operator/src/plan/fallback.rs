@@ -3,7 +3,7 @@
 //! A StatefulSet has two revisions: the newest, and the *last good* one, in which all pods were ready. With the *fallback*
 //! on, a missing pod is created from the last good revision, and otherwise from the newest. In neither case does Kubernetes
 //! restart a pod by itself. The fallback is on at rest. It is turned off to restart a pod into the newest revision, and on
-//! again while that pod, the *canary*, has not proved to work. docs: design/operator.md, "Rollouts".
+//! again while that pod, the *canary*, has not proved to work. docs: design/operator-rules.md, "Rollouts".
 
 use super::{BlockerKind, Decision, Step, View};
 use crate::model::names::MIN_REDUNDANT_VOTERS;

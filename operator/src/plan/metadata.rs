@@ -50,7 +50,7 @@ fn current_budget(view: &View<'_>) -> Option<u32> {
 
 /// Whether the budget must cover every voter and allow no eviction, because no leader reports a healthy quorum. A partitioned
 /// leader takes all others for lost, and any voter may be the one with which a quorum returns.
-/// docs: design/operator.md, "The disruption budget".
+/// docs: design/operator-rules.md, "Budget".
 fn is_budget_locked(view: &View<'_>) -> bool {
     inject!(BudgetOpenWithoutQuorum, return false);
     // A leader that only the operator cannot reach still has its quorum.

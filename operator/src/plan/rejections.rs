@@ -1,5 +1,5 @@
 //! Steps that wait because the API server rejects a write to one pod or PVC, or a size. All other steps continue.
-//! docs: design/operator.md, "Rejected writes".
+//! docs: design/operator-rules.md, "Rejected writes".
 
 use crate::model::observation::Write;
 

@@ -14,7 +14,7 @@ use super::{BlockerKind, Decision, Operation, Step, View, scale_up};
 /// The next pod to restart.
 pub(super) fn decide(view: &View<'_>) -> Decision {
     // The operator cannot write the template now, and someone else may have changed the
-    // current one. docs: design/operator.md, "Rollouts".
+    // current one. docs: design/operator-rules.md, "Rollouts".
     let is_frozen = view.observed.awaits_rollout_slot
         || view.observed.template_rejected
         || view.desired.awaits_claims

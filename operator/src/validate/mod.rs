@@ -89,7 +89,8 @@ pub struct Desired {
     /// Whether the spec adds or removes a claim of the application, so that its pod template is only for the next StatefulSet.
     pub awaits_claims: bool,
     /// Whether the PaxosCluster and its objects were read by an earlier reconcile. A broken watch would not have reported
-    /// a change since then, so a write that is due needs fresh reads first. docs: design/operator.md, "Idle clusters".
+    /// a change since then, so a write that is due needs fresh reads first. docs: design/operator-rules.md,
+    /// "Idle clusters".
     pub is_cached: bool,
     /// Invalid parts of the spec. They are reported and keep their current state,
     /// while everything else continues.

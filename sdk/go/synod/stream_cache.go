@@ -11,7 +11,7 @@ import (
 )
 
 // Decide remembers the entries of long streams, and not their states. So all aggregates can share them, and the application
-// never holds anything that a later decision depends on (docs: design/sdks.md, "Deciding on a stream").
+// never holds anything that a later decision depends on (docs: design/clients.md, "Deciding on a stream").
 
 const (
 	defaultDecideCacheBytes = 16 << 20

@@ -1,4 +1,5 @@
-//! Aggregates: load a stream, decide, and append unless it has changed (docs: design/sdks.md, "Deciding on a stream").
+//! Aggregates: load a stream, decide, and append unless it has changed
+//! (docs: design/clients.md, "Deciding on a stream").
 
 use crate::read::state;
 use crate::retry::{Backoff, deadline_after, with_retries};

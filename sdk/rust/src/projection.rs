@@ -1,4 +1,4 @@
-//! Projections: one writer copies whole appends into a read model (docs: design/sdks.md, "Projections").
+//! Projections: one writer copies whole appends into a read model (docs: design/clients.md, "Projections").
 
 use crate::error::status_to_error;
 use crate::retry::{ATTEMPT_TIMEOUT, IDLE_TIMEOUT};

@@ -1,4 +1,4 @@
-/** Projections: one writer copies whole appends into a read model (docs: design/sdks.md, "Projections"). */
+/** Projections: one writer copies whole appends into a read model (docs: design/clients.md, "Projections"). */
 import type { Channel } from "./connect.js";
 import type { Consumers } from "./consumers.js";
 import type { RequestOptions } from "./context.js";

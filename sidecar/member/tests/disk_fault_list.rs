@@ -1,5 +1,5 @@
 //! Applies each fault of the simulator's disk model to the real storage. A fault that is added there does not
-//! compile here until it is handled (docs: reference/reliability.md, layers of testing, 2 and 4).
+//! compile here until it is handled (docs: design/testing.md, layers of testing, 2 and 4).
 //!
 //! `disk_faults.rs` enumerates the points at which such faults can occur; here each fault occurs
 //! once, with its outcome.
@@ -141,7 +141,8 @@ fn check_damaged_record(damage: impl Fn(&mut Image)) {
     damage(&mut image);
     match reopen(image) {
         Ok(state) => {
-            // Slots about which nothing is known may appear as damaged, too, since they may have had a record.
+            // Slots about which nothing is known may appear as damaged, too, since they may have had a
+            // record.
             let acknowledged = acknowledged.records;
             assert!(state.records.get(&Slot(2)).is_some_and(|record| !is_intact(record)), "{state:?}");
             for record in state.records.values().filter(|record| is_intact(record)) {
@@ -176,7 +177,8 @@ fn check_failed_commit(break_disk: impl Fn(&Disk), repair_disk: impl Fn(&Disk)) 
     error
 }
 
-/// A start on an older image has a lower write counter than was acknowledged, by which the peers recognise it.
+/// A start on an older image has a lower write counter than was acknowledged, by which the peers recognise
+/// it.
 fn assert_rolled_back(older: Image, older_state: &DurableState, acknowledged: &DurableState) {
     let state = reopen(older).unwrap();
     assert_eq!(state, state_after_boot(older_state.clone()));
@@ -325,7 +327,8 @@ fn check_stalled_sync() {
     assert_eq!(reopen(image).unwrap(), state_after_boot(member.acknowledged));
 }
 
-/// Every fault of the list, with the reaction of the storage (docs: reference/reliability.md, "Layers of testing", 4).
+/// Every fault of the list, with the reaction of the storage
+/// (docs: design/testing.md, "Layers of testing", 4).
 #[test]
 fn storage_handles_every_disk_fault_of_the_simulator() {
     for fault in DiskFault::ALL {

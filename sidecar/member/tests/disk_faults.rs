@@ -1,5 +1,6 @@
 //! The storage on a failing disk: every write, sync, creation, rename and removal in a scripted sequence of
-//! commits, for all files, with every fault (docs: reference/reliability.md, layers of testing, 4; faults 1 to 3, 8,
+//! commits, for all files, with every fault
+//! (docs: design/testing.md, layers of testing, 4; reference/reliability.md, faults 1 to 3, 8,
 //! 13, 14, 35, 37).
 
 use bytes::Bytes;
@@ -206,7 +207,8 @@ fn acknowledged_commits_survive_every_power_cut_with_late_background_work() {
 }
 
 /// Property: an error of any operation causes an error of a commit or a start, never an acknowledgement or a
-/// panic; and the next start finds what was acknowledged (docs: design/recovery.md, "Integrity": nothing is retried
+/// panic; and the next start finds what was acknowledged
+/// (docs: design/recovery.md, "Integrity": nothing is retried
 /// on the same handle).
 #[test]
 #[ignore = "suite: workspace"]
@@ -226,8 +228,10 @@ fn every_error_is_returned_and_loses_no_acknowledged_commit() {
     println!("{operations} operations, each failed once");
 }
 
-/// Property: after a single failed sync, the process acknowledges no commit, even if the disk works again (docs:
-/// reference/reliability.md, fault 8). A disk that keeps failing would hide an ignored error behind the next one.
+/// Property: after a single failed sync, the process acknowledges no commit, even if the disk works again
+/// (docs:
+/// reference/reliability.md, fault 8). A disk that keeps failing would hide an ignored error behind the next
+/// one.
 #[test]
 fn no_commit_succeeds_after_one_failed_sync() {
     for every in [1, 2] {
@@ -270,7 +274,8 @@ fn no_start_succeeds_after_one_failed_operation() {
     assert!(ignored.is_empty(), "{ignored:?}");
 }
 
-/// docs: reference/reliability.md, fault 11: if there is no space for the next segment, the current one is continued,
+/// docs: reference/reliability.md, fault 11: if there is no space for the next segment, the current one is
+/// continued,
 /// and the next one begins when there is space again.
 #[test]
 fn no_space_for_the_next_segment_is_no_failure() {
@@ -297,7 +302,8 @@ fn no_space_for_the_next_segment_is_no_failure() {
     assert_eq!(stored_state(&open(&disk).unwrap()).records, state.records);
 }
 
-/// Property: a power cut at any point of a purge loses nothing, and none after it brings a trimmed record back.
+/// Property: a power cut at any point of a purge loses nothing, and none after it brings a trimmed record
+/// back.
 #[test]
 fn purge_removes_trimmed_bytes_and_survives_every_power_cut() {
     let (disk, mut power) = (Disk::default(), PageCache::default());

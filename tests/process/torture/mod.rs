@@ -1,9 +1,12 @@
 //! Kills and pauses real processes under load, on disks that are slow, hang, fill up and lose power,
-//! over slow links and beside hostile connections (docs: reference/reliability.md, layers of testing, 5; faults 1,
+//! over slow links and beside hostile connections
+//! (docs: design/testing.md, layers of testing, 5; reference/reliability.md, faults 1,
 //! 10 to 13, 22, 39).
 //!
-//! `make suite NAME=torture` runs a few faults of each kind. `make torture` sets `SYNOD_TORTURE` to the duration,
-//! and the report is written to `target/torture/report.json`. `make suite NAME=powercut` sets `SYNOD_POWERCUT` to
+//! `make suite NAME=torture` runs a few faults of each kind. `make torture` sets `SYNOD_TORTURE` to the
+//! duration,
+//! and the report is written to `target/torture/report.json`. `make suite NAME=powercut` sets
+//! `SYNOD_POWERCUT` to
 //! a number of cuts.
 
 mod faults;
@@ -52,8 +55,10 @@ fn save_report(name: &str, report: &impl Serialize) {
 }
 
 /// Property: an acknowledged append is in every member's log, once, at its index and in its writer's order,
-/// and a certainly rejected one is in none, whatever happened to processes and disks (docs: design/protocol.md, first
-/// paragraph). No reader sees less than it was promised, the history is linearizable, and no member exceeds its
+/// and a certainly rejected one is in none, whatever happened to processes and disks
+/// (docs: design/protocol.md, first
+/// paragraph). No reader sees less than it was promised, the history is linearizable, and no member exceeds
+/// its
 /// memory limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: torture"]

@@ -1,5 +1,5 @@
 //! Polls the leader between two reconciles, so that the disruption budget stops counting a partitioned voter within
-//! seconds. A poll is one request to one member, and none to the API server. docs: design/operator.md, "The disruption budget".
+//! seconds. A poll is one request to one member, and none to the API server. docs: design/operator-rules.md, "Budget".
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The disruption budget without a quorum. docs: design/operator.md, "The disruption budget".
+//! The disruption budget without a quorum. docs: design/operator-rules.md, "Budget".
 
 use super::fixture::Fixture;
 

@@ -1,4 +1,4 @@
-//! The API server rejects a write to one pod or PVC. docs: design/operator.md, "Rejected writes".
+//! The API server rejects a write to one pod or PVC. docs: design/operator-rules.md, "Rejected writes".
 
 use k8s_openapi::jiff::SignedDuration;
 

@@ -1,4 +1,4 @@
-"""Projections: one writer copies whole appends into a read model (docs: design/sdks.md, "Projections").
+"""Projections: one writer copies whole appends into a read model (docs: design/clients.md, "Projections").
 
 A projection is a coroutine, so that the blocking API and asyncio share it: they differ in their `Runtime`."""
 

@@ -1,7 +1,7 @@
 //! Failures as `application/problem+json`, with the same reasons as over gRPC.
 //!
 //! Stock clients and proxies read only the status and `Retry-After`, so those two must say whether a request may be repeated
-//! (docs: design/api.md, "Statuses that clients repeat").
+//! (docs: design/clients.md, "Statuses that clients repeat").
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};

@@ -1,5 +1,5 @@
 //! Where a log and its settings come from: the logs that it continues, and the operator's record
-//! (docs: design/operator.md, "Changes that wait").
+//! (docs: design/operator-rules.md, "Changes that wait").
 //!
 //! Both are replicated state because they must travel with the entries, through restores and switchovers.
 

@@ -1,4 +1,4 @@
-//! Which entries a projection has asked for so far (docs: design/sdks.md, "Projections").
+//! Which entries a projection has asked for so far (docs: design/clients.md, "Projections").
 //!
 //! Two releases of a projection share one position. Suppose that the new release adds the type `refunded`, and that an old process
 //! passes five refunds before it stops. The new process must not continue as if the read model had them. So the position records the

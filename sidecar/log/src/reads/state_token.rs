@@ -1,4 +1,5 @@
-//! The token with which a client may decide on a state that it remembers (docs: design/sdks.md, "State tokens").
+//! The token with which a client may decide on a state that it remembers
+//! (docs: design/clients.md, "State tokens").
 //!
 //! An expected version proves that nobody has appended to a stream or ended it. But a stream also changes without a new version:
 //! an entry expires, is redacted by the erasure of its other stream, or is lost with a file. A stream whose entries can expire one

@@ -1,5 +1,5 @@
 //! Counts every kind of fault, message, rule, operation and outcome that occurred in a run. A simulator that never reaches a
-//! state proves nothing about it (docs: reference/reliability.md, "Layers of testing", 2).
+//! state proves nothing about it (docs: design/testing.md, "Layers of testing", 2).
 //!
 //! Rules are recognised from the core's messages and notices; the core has no counters for this.
 

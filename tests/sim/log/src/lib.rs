@@ -3,7 +3,7 @@
 //! Each u64 seed produces one run: members with disks that lose unsynced data, a network that drops,
 //! duplicates, delays, reorders and cuts in one direction, crashes, power loss, membership changes, and
 //! clients whose responses an oracle checks. The same seed produces the same run to the last message (docs:
-//! reference/reliability.md, "Layers of testing", 2).
+//! design/testing.md, "Layers of testing", 2).
 //!
 //! ```text
 //!   seed --> FaultScheduler (random order, faults and requests) --steps--> World (members: core + disk)

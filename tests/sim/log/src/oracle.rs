@@ -1,7 +1,7 @@
 //! Checks every response that a client gets. An append that timed out is *unknown*: its entries may or may not
 //! be in the log.
 //!
-//! Checking a log takes almost linear time (docs: reference/reliability.md, "Layers of testing"): each entry is at
+//! Checking a log takes almost linear time (docs: design/testing.md, "Layers of testing"): each entry is at
 //! exactly one index; an append that was acknowledged before another began has the smaller index; a
 //! linearizable read includes every append that was acknowledged before it began.
 

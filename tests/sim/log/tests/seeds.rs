@@ -4,7 +4,7 @@ use synod_sim::replay::{read_events, replay, write_events};
 use synod_sim::run::{Effort, Keep, run};
 use synod_sim::sweep::{Filter, Report, SEEDS_FOR_ALL_OPERATIONS, Seeds, Totals, sweep};
 
-/// Properties: those of `synod_sim::invariants` and of the oracle (docs: reference/reliability.md, "Layers of testing", 2).
+/// Properties: those of `synod_sim::invariants` and of the oracle (docs: design/testing.md, "Layers of testing", 2).
 #[test]
 fn first_64_seeds_pass() {
     let coverage = sweep_from_first_seed(64).coverage;
@@ -70,7 +70,7 @@ fn sweep_with(count: u64, filter: Filter) -> Report {
     report
 }
 
-/// Property: a run is a function of its seed (docs: reference/reliability.md, "Layers of testing", 2).
+/// Property: a run is a function of its seed (docs: design/testing.md, "Layers of testing", 2).
 #[test]
 #[ignore = "suite: simulation"]
 fn a_seed_replays_to_the_same_trace() {
@@ -90,7 +90,7 @@ fn seeds_differ() {
 }
 
 /// Property: a run is also a function of its recorded events: repeated from an event file, they have exactly
-/// the same trace (docs: reference/reliability.md, "Layers of testing", 2).
+/// the same trace (docs: design/testing.md, "Layers of testing", 2).
 #[test]
 #[ignore = "suite: simulation"]
 fn an_event_file_replays_to_the_same_trace() {

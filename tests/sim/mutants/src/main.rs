@@ -1,5 +1,5 @@
 //! Enables each mutant of `sidecar/log/src/mutants.rs` on its own, and reports which test detects it and how
-//! soon (docs: design/testing.md, "Mutants"; reference/reliability.md, "Mutation").
+//! soon (docs: design/testing.md, "Mutants"; design/testing.md, "Mutants").
 //!
 //! The simulator runs first, then the core's own tests. All of them are built with the feature `mutants`, and
 //! the bug is selected at run time.

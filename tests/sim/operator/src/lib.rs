@@ -1,4 +1,4 @@
-//! The deterministic simulator of the operator (docs: reference/operator.md, "How it is tested").
+//! The deterministic simulator of the operator (docs: design/testing.md, "The operator's simulator").
 //!
 //! The operator's real reconcile runs against an in-memory API server, controllers, kubelets, volumes and members. It is
 //! suspended at each request, where the seed decides whether it is killed, paused, rejected or resumed, possibly beside a

@@ -17,7 +17,7 @@ fn run_range(count: u64) -> Totals {
     totals
 }
 
-/// Properties: those of `synod_opsim::invariants` (docs: reference/operator.md, "How it is tested").
+/// Properties: those of `synod_opsim::invariants` (docs: design/testing.md, "The operator's simulator").
 #[test]
 fn small_fixed_range_of_seeds_violates_no_invariant() {
     run_range(12);

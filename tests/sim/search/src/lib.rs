@@ -1,4 +1,4 @@
-//! Exhaustive search of small cases of the consensus core (docs: reference/reliability.md, "Layers of testing", 3).
+//! Exhaustive search of small cases of the consensus core (docs: design/testing.md, "Layers of testing", 3).
 //!
 //! The real [`synod_paxos::Node`] is driven through every order of a few messages, writes, timeouts and
 //! crashes. In every reached state the properties in [`model::properties`] are checked on the contents of the disks,

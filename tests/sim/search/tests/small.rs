@@ -13,7 +13,7 @@ fn check(case: Case, crashes: u8, slow_disks: bool) {
     assert!(report.complete, "every state within the bounds is visited");
 }
 
-/// docs: reference/reliability.md, "Layers of testing", 3: 3 members, 2 slots, two competing leaders, one crash.
+/// docs: design/testing.md, "Layers of testing", 3: 3 members, 2 slots, two competing leaders, one crash.
 #[test]
 #[ignore = "suite: search"]
 fn leaders_compete_and_one_member_crashes() {
@@ -27,7 +27,7 @@ fn leaders_compete_with_slow_disks() {
     check(Case::Leaders, 0, true);
 }
 
-/// docs: reference/reliability.md, "Layers of testing", 3: one reconfiguration, 2 members become 3, alpha 2; and one crash.
+/// docs: design/testing.md, "Layers of testing", 3: one reconfiguration, 2 members become 3, alpha 2; and one crash.
 #[test]
 #[ignore = "suite: search"]
 fn two_members_become_three() {

@@ -1,7 +1,7 @@
 """A client of the member's HTTP API.
 
 The prefork pool forks while other threads have requests in flight, and its children publish tasks. The gRPC library does
-not support that, so the broker does not use `synod.Client` (docs: design/sdks.md, "The Celery broker").
+not support that, so the broker does not use `synod.Client` (docs: design/clients.md, "The Celery broker").
 """
 
 from __future__ import annotations

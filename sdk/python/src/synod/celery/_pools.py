@@ -1,4 +1,4 @@
-"""Checks a task's lease at the moment when a pool starts it (docs: design/sdks.md, "The Celery broker").
+"""Checks a task's lease at the moment when a pool starts it (docs: design/clients.md, "The Celery broker").
 
 Celery has no hook for that moment, so this module wraps methods of the pool. It relies on private attributes of the
 prefork pool, which is why the extra pins Celery's minor version.

@@ -1,5 +1,5 @@
-//! `make suite NAME=chaos`: random faults and changes, under load, on the local Kubernetes (docs: reference/operator.md, "How it is
-//! tested").
+//! `make suite NAME=chaos`: random faults and changes, under load, on the local Kubernetes
+//! (docs: design/testing.md, "The operator's simulator").
 //!
 //! Each round creates a log with two writers, a remote subscriber and a remote worker. It
 //! injects faults one or two at a time, and finally checks the log against

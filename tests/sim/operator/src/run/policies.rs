@@ -1,5 +1,6 @@
 //! The last part of some runs: an admission policy permanently denies one kind of write, and everything else must continue.
-//! The rejections among the random faults cannot show this, since they are temporary. docs: design/operator.md,
+//! The rejections among the random faults cannot show this, since they are temporary. docs:
+//! design/operator-rules.md,
 //! "Rejected writes".
 
 use serde_json::{Value, json};

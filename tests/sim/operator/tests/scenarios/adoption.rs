@@ -1,4 +1,4 @@
-//! Objects without an owner, and objects restored from a backup. docs: design/operator.md, "Adoption".
+//! Objects without an owner, and objects restored from a backup. docs: design/operator-rules.md, "Adoption".
 
 use serde_json::{Value, json};
 use synod_operator::model::names::{ANNOTATION_NAMESPACE, ClusterName};

@@ -1,4 +1,5 @@
-//! Invalid specs, and requests that the API server rejects permanently. docs: design/operator.md, "Rejected writes".
+//! Invalid specs, and requests that the API server rejects permanently. docs: design/operator-rules.md,
+//! "Rejected writes".
 
 use serde_json::json;
 use synod_opsim::api::{CLUSTER, PODS, PVCS, SET};

@@ -1,4 +1,5 @@
-//! Another version or another installation of the operator. docs: design/operator.md, "Operator upgrades".
+//! Another version or another installation of the operator. docs: design/operator-rules.md, "Operator
+//! upgrades".
 
 use serde_json::json;
 use synod_opsim::api::{CLUSTER, PVCS, SET};
