@@ -1,4 +1,4 @@
-//! For each known copy of the log, how far deleted entries have left it (docs: reference/erasure.md, "The status").
+//! For each known copy of the log, how far deleted entries have left it (docs: guides/delete.md, "The status").
 
 use std::time::Duration;
 use synod_log::deletion::KnownCopy;

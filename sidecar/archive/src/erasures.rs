@@ -1,4 +1,4 @@
-//! Decides which streams a restore erases before the new log serves anything (docs: reference/erasure.md, "Restores").
+//! Decides which streams a restore erases before the new log serves anything (docs: guides/delete.md, "Restores").
 //!
 //! | record | it is applied if |
 //! |---|---|

@@ -92,7 +92,7 @@ pub enum Error {
     /// A restore cannot tell which streams must stay erased, for this reason.
     #[error(
         "the erasure ledger cannot be read or applied, so this restore might bring erased streams back: {0}. To accept that, \
-         use `synod admin restore --skip-unreadable-erasures`, or the annotation synod.dev/erasures (docs/reference/erasure.md)"
+         use `synod admin restore --skip-unreadable-erasures`, or the annotation synod.dev/erasures (docs/guides/delete.md)"
     )]
     Ledger(String),
     /// The target is not restorable.

@@ -1,4 +1,4 @@
-//! `erasure`: which copies of the log still have what was deleted or erased (docs: reference/erasure.md).
+//! `erasure`: which copies of the log still have what was deleted or erased (docs: guides/delete.md).
 
 use crate::Format;
 use crate::admin_request::Options;

@@ -124,7 +124,7 @@ pub(super) struct Options {
     #[arg(long, hide = true, requires = "end_with", value_name = "DIR")]
     dev_clock: Option<PathBuf>,
     /// Send spans of traced requests to this collector, by OTLP over gRPC without TLS. The caller decides whether a request is
-    /// traced (docs/reference/tracing.md).
+    /// traced (docs/operate/monitor.md).
     #[arg(long, env = "SYNOD_OTLP_ENDPOINT", value_name = "http://HOST:4317")]
     otlp_endpoint: Option<String>,
     /// Also read the format level that exists only in tests, as the next version would. A release rejects this.

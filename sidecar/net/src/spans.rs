@@ -1,4 +1,4 @@
-//! Spans of requests, sent to an OTLP collector if one is configured (docs: reference/tracing.md).
+//! Spans of requests, sent to an OTLP collector if one is configured (docs: operate/monitor.md).
 
 use opentelemetry::propagation::{Extractor, TextMapPropagator};
 use opentelemetry::trace::{

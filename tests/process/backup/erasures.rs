@@ -1,4 +1,4 @@
-//! Erasures in standbys, former logs and restores (docs: reference/erasure.md).
+//! Erasures in standbys, former logs and restores (docs: guides/delete.md).
 
 use super::standby::{demote, reach, request};
 use super::*;

@@ -1,4 +1,4 @@
-//! Recoveries from volumes that lack an archived erasure (docs: reference/erasure.md, "Recoveries").
+//! Recoveries from volumes that lack an archived erasure (docs: guides/delete.md, "Recoveries").
 
 use super::*;
 use synod_proto::admin::v1::PlanRecoveryRequest;

@@ -1,4 +1,4 @@
-//! Carries traces with the entries, from the appender to the readers (docs: reference/tracing.md).
+//! Carries traces with the entries, from the appender to the readers (docs: operate/monitor.md).
 
 use synod_log::value::{Append, Operation, TRACE};
 use synod_log::{Settings, limits};

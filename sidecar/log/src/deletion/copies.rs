@@ -1,4 +1,4 @@
-//! The copies of a log outside its members' volumes, and the log that it was restored from (docs: reference/erasure.md).
+//! The copies of a log outside its members' volumes, and the log that it was restored from (docs: guides/delete.md).
 //!
 //! A purge cannot clear these copies. They are in the replicated state so that every member's status names them, also while
 //! the object store is down.

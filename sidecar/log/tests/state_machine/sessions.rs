@@ -169,7 +169,7 @@ fn other_headers_are_other_content() {
     }
 }
 
-/// docs: reference/tracing.md: a retried append has another span, and is still a duplicate.
+/// docs: operate/monitor.md: a retried append has another span, and is still a duplicate.
 #[test]
 fn trace_header_is_ignored_in_duplicate_detection() {
     let mut state = state(Limits::default());

@@ -1,4 +1,4 @@
-//! Keeps a recovery from bringing back erased streams (docs: reference/erasure.md, "Recoveries").
+//! Keeps a recovery from bringing back erased streams (docs: guides/delete.md, "Recoveries").
 
 use crate::maintenance::backup::remembered_locations;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! Bounds the time for which the bytes of expired entries stay in the WAL and the segments (docs: reference/erasure.md).
+//! Bounds the time for which the bytes of expired entries stay in the WAL and the segments (docs: guides/delete.md).
 //!
 //! A trim only frees their space. A busy log soon reuses that, but an idle one would keep the bytes for months.
 
