@@ -1,4 +1,4 @@
-//! Work queues: durable consumers with a query and a bounded table of jobs (docs: design/protocol.md, "Work queues").
+//! Work queues: durable consumers with a query and a bounded table of jobs (docs: design/queues.md, "Work queues").
 //!
 //! ```text
 //!   entry --scan--> Ready --claim--> Leased --ack--> finished

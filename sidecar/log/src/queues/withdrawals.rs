@@ -1,5 +1,5 @@
 //! Cancels or expedites jobs as part of an append, whose first entry is the marker for those without a record (docs:
-//! design/protocol.md, "Operations on jobs").
+//! design/queues.md, "Operations on jobs").
 
 use super::admission::LogEnd;
 use super::command::{JobAction, QueueAction, QueueOperation, Withdrawal};

@@ -1,4 +1,4 @@
-//! The due clock, and what the state knows of timers without having a record for any (docs: design/protocol.md, "Delayed jobs").
+//! The due clock, and what the state knows of timers without having a record for any (docs: design/queues.md, "Delayed jobs").
 
 use super::due;
 use crate::entry::{Entry, JobPosition};

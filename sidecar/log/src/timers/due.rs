@@ -1,4 +1,4 @@
-//! Due times, and how a leader derives the time from the clocks of the voters (docs: design/protocol.md, "Delayed jobs").
+//! Due times, and how a leader derives the time from the clocks of the voters (docs: design/queues.md, "Delayed jobs").
 
 use crate::types::Time;
 use alloc::vec::Vec;

@@ -1,4 +1,4 @@
-//! Timers: entries with a due time, and the replicated clock by which they become due (docs: design/protocol.md, "Delayed jobs").
+//! Timers: entries with a due time, and the replicated clock by which they become due (docs: design/queues.md, "Delayed jobs").
 
 mod clock;
 pub mod due;

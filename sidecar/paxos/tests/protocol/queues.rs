@@ -1,4 +1,4 @@
-//! docs: design/protocol.md, "Work queues".
+//! docs: design/queues.md, "Work queues".
 
 use super::append;
 use crate::common::lab::Lab;

@@ -1,4 +1,4 @@
-//! Work queues: the entries that match a query, leased to competing workers (docs: design/protocol.md, "Work queues").
+//! Work queues: the entries that match a query, leased to competing workers (docs: design/queues.md, "Work queues").
 
 mod backfill;
 mod catch_up;

@@ -1,5 +1,5 @@
 //! Claims. Apply cannot read entries, so each claim carries the matches that its member has found after the queue's
-//! cursors (docs: design/protocol.md, "Work queues").
+//! cursors (docs: design/queues.md, "Work queues").
 //!
 //! A claim is *stale* if other claims are applied between its member's read of the queue and its own apply. Apply then
 //! skips the matches that it has, and the claim may get no job.

@@ -1,4 +1,4 @@
-//! The leader derives the due clock and the times of entries from the voters' clocks (docs: design/protocol.md, "Delayed
+//! The leader derives the due clock and the times of entries from the voters' clocks (docs: design/queues.md, "Delayed
 //! jobs"; design/state.md, "Entry times").
 
 use crate::log::due::ClockReading;

@@ -1,4 +1,4 @@
-//! Each queue as a list of all its unfinished jobs, without bounds, cursors or markers (docs: design/protocol.md, "Work queues").
+//! Each queue as a list of all its unfinished jobs, without bounds, cursors or markers (docs: design/queues.md, "Work queues").
 
 use super::holds::HoldModel;
 use super::removal::{Change, Record, RemovalModel};

@@ -1,4 +1,4 @@
-//! Due times and the due clock, against the true time (docs: design/protocol.md, "Delayed jobs").
+//! Due times and the due clock, against the true time (docs: design/queues.md, "Delayed jobs").
 
 use super::removal::Change;
 use super::transition::{Intent, Transition};
