@@ -1,7 +1,7 @@
 //! The certificates of a cluster with managed TLS: its CA, one for each ordinal, and the operator's client certificate.
 //!
 //! Certificates separate clusters, since each cluster has its own CA. Members are identified by member id, never by
-//! certificate. docs: design/operator-rules.md, "TLS"; reference/security.md, "Who is trusted".
+//! certificate. docs: design/operator-rules.md, "TLS"; reference/remote-access.md, "Who is trusted".
 
 use std::net::Ipv4Addr;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! Who may read from the peer port (docs: reference/security.md, "Who is trusted").
+//! Who may read from the peer port (docs: reference/remote-access.md, "Who is trusted").
 
 use crate::common::{Cluster, Member, id, stderr, until};
 use std::io::Cursor;

@@ -253,7 +253,7 @@ impl ClusterName {
         format!("{}.{}.{}.svc", self.pod(ordinal), self.peer_service(), self.namespace)
     }
 
-    /// The URI in the certificate of a member's pod. docs: reference/security.md, "Who is trusted".
+    /// The URI in the certificate of a member's pod. docs: reference/remote-access.md, "Who is trusted".
     pub fn member_uri(&self, ordinal: u32) -> String {
         format!(
             "spiffe://synod.dev/ns/{}/cluster/{}/member/{}",

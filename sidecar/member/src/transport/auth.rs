@@ -1,4 +1,5 @@
-//! Access control of the peer port (docs: reference/security.md, "Who is trusted"). Every service on that port calls it, so that none
+//! Access control of the peer port
+//! (docs: reference/remote-access.md, "Who is trusted"). Every service on that port calls it, so that none
 //! has a weaker check than the others.
 
 use super::{Context, check_namespace};

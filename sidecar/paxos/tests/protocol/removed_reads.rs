@@ -1,4 +1,4 @@
-//! What a removed member may still learn (docs: reference/security.md, "Who is trusted").
+//! What a removed member may still learn (docs: reference/remote-access.md, "Who is trusted").
 
 use super::{append, payload_texts};
 use crate::common::lab::{Lab, m};

@@ -348,7 +348,7 @@ impl Node {
     }
 
     /// The last slot that `member` may learn. A removed member gets the entry that removed it and the slots in which it
-    /// still votes, and no later entry (docs: reference/security.md, "Who is trusted").
+    /// still votes, and no later entry (docs: reference/remote-access.md, "Who is trusted").
     fn last_slot_readable_by(&self, member: MemberId) -> Slot {
         if let Some(system) = &self.shared.system
             && let Some(removal) = system.configurations().removal_slot(member)
