@@ -1,5 +1,6 @@
 """What `decide` remembers: the entries of long streams, and not their states. So all aggregates can share them, and
-the application never holds anything that a later decision depends on (docs: design/clients.md, "Deciding on a stream")."""
+the application never holds anything that a later decision depends on
+(docs: design/clients.md, "Deciding on a stream")."""
 
 from __future__ import annotations
 
