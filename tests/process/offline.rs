@@ -211,7 +211,7 @@ fn unusable_directory_is_rejected_with_a_hint() {
     );
 }
 
-/// docs: design/durability.md, "Segments": all segments are shown, checked and exported; a damaged one is named with
+/// docs: design/storage.md, "Segments": all segments are shown, checked and exported; a damaged one is named with
 /// the command to run.
 #[test]
 #[ignore = "suite: process"]

@@ -395,7 +395,7 @@ fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
         json!({ "name": "SYNOD_SOCKET", "value": SOCKET_PATH }),
         json!({ "name": "SYNOD_SOCKET_MODE", "value": mode }),
         json!({ "name": "SYNOD_LOG_FORMAT", "value": "json" }),
-        // With more arenas, glibc keeps twice the memory that the member uses (docs: design/overload.md, "Container memory").
+        // With more arenas, glibc keeps twice the memory that the member uses (docs: design/clients.md, "Container memory").
         json!({ "name": "MALLOC_ARENA_MAX", "value": "1" }),
         // Larger caches for each thread keep the threads from contending for that arena.
         json!({ "name": "GLIBC_TUNABLES", "value": "glibc.malloc.tcache_count=64" }),

@@ -1,4 +1,4 @@
-//! The members' memory budget, which follows from `spec.resources` (docs: design/overload.md, "Container memory").
+//! The members' memory budget, which follows from `spec.resources` (docs: design/clients.md, "Container memory").
 
 use serde_json::Value;
 

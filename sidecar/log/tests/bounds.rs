@@ -1,6 +1,6 @@
 //! Tests every field of every operation, change and genesis at its bounds, one below and one above. Accepted
 //! values are read back unchanged, applied, and read back from a snapshot; values out of bounds are rejected
-//! (docs: design/consensus.md, "Undecodable values").
+//! (docs: design/protocol.md, "Undecodable values").
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -383,7 +383,7 @@ fn open_segmented_log(dir: &Path, slots: u64, snapshot: u64) -> Opened {
     opened
 }
 
-/// docs: design/durability.md, "Segments": a trim deletes complete files, but none that is being read, and none with a record,
+/// docs: design/storage.md, "Segments": a trim deletes complete files, but none that is being read, and none with a record,
 /// extent or snapshot that is still needed (docs: reference/reliability.md, fault 37).
 #[test]
 fn a_trim_removes_whole_segments() {
@@ -410,7 +410,7 @@ fn a_trim_removes_whole_segments() {
     assert_eq!((opened.state.trim_through, all_records(&opened).len()), (Slot(40), 20));
 }
 
-/// docs: design/durability.md, "Segments": a trimmed log without new appends gives its space back, although its records were in
+/// docs: design/storage.md, "Segments": a trimmed log without new appends gives its space back, although its records were in
 /// the file that is being written.
 #[test]
 fn rest_of_a_trimmed_segment_is_copied_into_the_next() {

@@ -104,7 +104,7 @@ pub enum Consistency {
     /// Sees every append that was acknowledged before the read began.
     Linearizable,
     /// Sees every append that was acknowledged at least this long before the read began (docs:
-    /// design/consensus.md, "Bounded staleness").
+    /// design/protocol.md, "Bounded staleness").
     StaleBounded(Duration),
 }
 

@@ -374,7 +374,7 @@ pub(crate) fn encode_positions(skipped: &[u32]) -> Vec<u8> {
 mod tests {
     use super::{seal_snapshot, unseal_snapshot};
 
-    /// Property: a sealed snapshot with any flipped bit is rejected (docs: design/durability.md, "Checksums").
+    /// Property: a sealed snapshot with any flipped bit is rejected (docs: design/storage.md, "Checksums").
     #[test]
     fn any_flipped_bit_fails_the_snapshot_checksum() {
         let sealed = seal_snapshot(7, b"\x03the state");

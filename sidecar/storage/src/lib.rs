@@ -15,7 +15,7 @@
 //!  snapshots  slot    -> system state                        at snapshot points, from the trim on
 //!  fetched    offset  -> a part of a snapshot                   while it is fetched; of the newest segment only
 //! ```
-//! Each commit is one transaction with redb's two-phase commit (docs: design/durability.md, "The database"). After a
+//! Each commit is one transaction with redb's two-phase commit (docs: design/storage.md, "The database"). After a
 //! failed commit nothing is retried on the same handle: the process ends (docs: design/recovery.md, "Integrity").
 //! docs/design/storage.md has the full layout.
 

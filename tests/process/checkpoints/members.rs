@@ -237,7 +237,7 @@ async fn the_log_waits_for_a_quorum() {
     .await;
 }
 
-/// docs: design/consensus.md, "Checkpoints": the quorum is that of the members when the Save has its response, not when it began.
+/// docs: design/protocol.md, "Checkpoints": the quorum is that of the members when the Save has its response, not when it began.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn checkpoint_quorum_uses_current_configuration() {

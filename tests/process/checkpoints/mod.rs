@@ -1,5 +1,5 @@
 //! Checkpoints: the application's state is saved and fetched, and a quorum has it before the log names it
-//! (docs: design/protocol.md, "Snapshots, checkpoints, trim"; design/consensus.md, "Checkpoints").
+//! (docs: design/protocol.md, "Snapshots, checkpoints, trim"; design/protocol.md, "Checkpoints").
 
 mod members;
 mod streams;

@@ -37,7 +37,7 @@ pub(super) struct DiskOpener<'a> {
 
 impl DiskOpener<'_> {
     /// Opens the disk, waiting for space if necessary. A process that exited instead could not report why, and the
-    /// kubelet's backoff would delay its restart by minutes. docs: design/durability.md, "Full disks".
+    /// kubelet's backoff would delay its restart by minutes. docs: design/storage.md, "Full disks".
     pub(super) async fn open(&self) -> Result<Opened, StartError> {
         let mut logged = false;
         loop {

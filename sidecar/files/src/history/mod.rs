@@ -1,5 +1,5 @@
 //! History files: the sealed entries of a range of the log, immutable, compressed and indexed (docs: design/storage.md, "History
-//! files"; design/indexes.md, "The format of history files").
+//! files"; design/storage.md, "The format of history files").
 //!
 //! ```text
 //!   blocks of entries | block index | postings, filters | streams | types | times | tombstones | footer

@@ -1,5 +1,5 @@
 //! An inverted index of the log: for each term (the 64-bit hash of a type, a tag or an idempotency key), the indexes of
-//! the entries that have it (docs: design/storage.md, "The tag index"; design/indexes.md, "The tag index").
+//! the entries that have it (docs: design/storage.md, "The tag index"; design/storage.md, "The tag index").
 //!
 //! It also has the names of their streams and types.
 //!

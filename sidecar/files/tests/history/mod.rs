@@ -217,7 +217,7 @@ fn dictionaries_equal_a_scan() {
 }
 
 /// Members commit a file only if their digests agree. If this one changes, for example with a new zstd, members of two
-/// versions disagree during an upgrade (docs: design/indexes.md, "The format of history files").
+/// versions disagree during an upgrade (docs: design/storage.md, "The format of history files").
 #[test]
 fn bytes_depend_only_on_the_entries() {
     let (dir, entries) = (tempfile::tempdir().unwrap(), entries(5_000));

@@ -89,7 +89,7 @@ impl SystemState {
         self.leaders.highest
     }
 
-    /// Whether a batch of `ballot` comes after the LeaderStart of a higher ballot (docs: design/consensus.md, "Settling
+    /// Whether a batch of `ballot` comes after the LeaderStart of a higher ballot (docs: design/protocol.md, "Settling
     /// earlier requests").
     pub(crate) fn is_void(&self, ballot: Ballot) -> bool {
         let highest = self.leaders.highest;

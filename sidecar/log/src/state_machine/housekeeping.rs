@@ -45,7 +45,7 @@ impl SystemState {
     ///
     /// The list of points is bounded, and grows while trims are held back. Its second half is reserved for points by size:
     /// each is half as far again from the start of the log as the one before, so they last until the log is far larger than
-    /// its volume (docs: design/consensus.md, "Snapshot points").
+    /// its volume (docs: design/protocol.md, "Snapshot points").
     pub fn is_snapshot_point_due(&self, volume: u64) -> bool {
         let points = &self.trimming.points;
         if points.len() >= limits::SNAPSHOT_POINTS {
@@ -82,7 +82,7 @@ impl SystemState {
     }
 
     /// How long the log may be without a batch; `None` if nothing waits for log time. Only batches advance log time, so the
-    /// leader of an idle log proposes empty ones (docs: reference/settings.md, "Log time").
+    /// leader of an idle log proposes empty ones (docs: reference/limits.md, "Log time").
     pub fn longest_pause(&self) -> Option<Duration> {
         // Log time stands still, so no batch would end the wait.
         if self.is_demoted() {

@@ -48,7 +48,7 @@ pub enum Value {
     #[n(2)]
     Batch {
         /// The ballot of the leader that took the commands. After a LeaderStart of a higher ballot the batch is
-        /// void (docs: design/consensus.md, "Settling earlier requests").
+        /// void (docs: design/protocol.md, "Settling earlier requests").
         #[n(0)]
         ballot: Ballot,
         /// How far the batch advances log time: the leader's clock since its previous batch. For its first

@@ -26,7 +26,7 @@ fn void_batch_is_not_cached() {
     assert_eq!(commands[0].result, appended_at(1, false));
 }
 
-/// docs: design/consensus.md, "Settling earlier requests".
+/// docs: design/protocol.md, "Settling earlier requests".
 #[test]
 fn a_lower_leader_start_revives_no_batch() {
     let mut state = state(Limits::default());

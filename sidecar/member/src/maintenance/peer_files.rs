@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 /// Largest request in bytes: a request holds only a few ids.
 const MAX_REQUEST_BYTES: usize = 4 << 10;
 /// Rate at which one member sends checkpoints to all its peers together, in bytes per second
-/// (docs: design/consensus.md, "Checkpoints").
+/// (docs: design/protocol.md, "Checkpoints").
 const CHECKPOINT_RATE: u64 = 128 << 20;
 /// The same for history files.
 const HISTORY_RATE: u64 = 512 << 20;

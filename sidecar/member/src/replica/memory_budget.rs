@@ -1,4 +1,4 @@
-//! The one setting for the memory of a member's caches, and each cache's share of it (docs: design/indexes.md, "The
+//! The one setting for the memory of a member's caches, and each cache's share of it (docs: design/storage.md, "The
 //! stream cache").
 
 /// The memory that a member's caches may use together. They take it only as they fill.

@@ -1,5 +1,5 @@
 //! The timeouts of the connections to one address. They follow the measured round trip, and back off where that is not
-//! enough: queues, packet loss and a starved process do not show in the round trip of an idle path (docs: reference/settings.md,
+//! enough: queues, packet loss and a starved process do not show in the round trip of an idle path (docs: reference/limits.md,
 //! "How timeouts adapt").
 
 use std::time::Duration;

@@ -33,7 +33,7 @@ pub struct Quota {
 }
 
 /// Requests that share a grant's rates. Each class has the full rates, so that a client's other requests cannot make it lose
-/// a lease (docs: design/overload.md, "Quotas").
+/// a lease (docs: design/clients.md, "Quotas").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RateClass {
     /// Reads, appends, claims, and whatever no other class has.

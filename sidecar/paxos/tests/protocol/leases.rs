@@ -214,7 +214,7 @@ fn an_isolated_leader_stops_reading_before_another_leads() {
 }
 
 /// "`stale-bounded(d)`": served from a read point that is at most d old by this member's own clock; otherwise
-/// the leader is asked (docs: design/consensus.md, "Bounded staleness").
+/// the leader is asked (docs: design/protocol.md, "Bounded staleness").
 #[test]
 fn bounded_stale_read_uses_only_a_recent_read_point() {
     let mut lab = lab_with_lease();

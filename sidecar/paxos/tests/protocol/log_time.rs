@@ -1,4 +1,4 @@
-//! Every user of log time ends within its bound, and never early (docs: reference/settings.md, "Log time").
+//! Every user of log time ends within its bound, and never early (docs: reference/limits.md, "Log time").
 
 use crate::common::lab::Lab;
 use std::time::Duration;

@@ -283,7 +283,7 @@ fn unreadable_promise_is_not_started() {
 }
 
 /// "Integrity": the chosen byte of a stored record is covered by its checksum, so any other value than the
-/// written one is detected (docs: design/durability.md, "Checksums").
+/// written one is detected (docs: design/storage.md, "Checksums").
 #[test]
 fn checksum_covers_the_chosen_flag() {
     let _bench = Lab::empty();

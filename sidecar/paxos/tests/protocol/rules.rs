@@ -303,7 +303,7 @@ fn a_report_that_comes_during_recovery_extends_it() {
     assert_eq!(value_proposed_in(&lab, 2), Some(batch("two", 0, 3)));
 }
 
-/// docs: design/consensus.md, "Settling earlier requests": what a promise reports after LeaderStart was not chosen, and
+/// docs: design/protocol.md, "Settling earlier requests": what a promise reports after LeaderStart was not chosen, and
 /// is not adopted.
 #[test]
 fn report_after_leader_start_is_not_adopted() {

@@ -1,4 +1,4 @@
-//! Election timing with which a log can make progress (docs: reference/settings.md), and log time in an idle log.
+//! Election timing with which a log can make progress (docs: reference/limits.md), and log time in an idle log.
 
 use super::append;
 use crate::common::lab::{CLUSTER, Lab, m};

@@ -1,4 +1,4 @@
-//! Every proposed value can be read back and applied by every member (docs: design/consensus.md, "Undecodable values").
+//! Every proposed value can be read back and applied by every member (docs: design/protocol.md, "Undecodable values").
 
 use super::{append, payload_texts};
 use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};

@@ -2,7 +2,7 @@
 //!
 //! redb checks its pages when it repairs a file, but not when it reads one, and an invalid page ends the
 //! process. So redb gets an empty page in place of a block with a wrong checksum. Readers must check
-//! [`FileState::is_damaged`] before they conclude that a slot record does not exist (docs: design/durability.md, "Checksums").
+//! [`FileState::is_damaged`] before they conclude that a slot record does not exist (docs: design/storage.md, "Checksums").
 //!
 //! While a file is written its checksums are in memory; when it is closed they are stored in a file next to
 //! it. A file without them comes from a killed process. redb's own checks verify it

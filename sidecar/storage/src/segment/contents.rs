@@ -76,7 +76,7 @@ pub(crate) fn accept_window(transaction: &ReadTransaction) -> Result<u64, Storag
 }
 
 /// Returns the contents of a segment with damaged blocks, as far as they can be determined. Every slot in its
-/// span whose record is not found may have had one (docs: design/durability.md, "Checksums").
+/// span whose record is not found may have had one (docs: design/storage.md, "Checksums").
 pub(crate) fn summarize_damaged(
     number: u64,
     transaction: &ReadTransaction,

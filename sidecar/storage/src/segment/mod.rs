@@ -288,7 +288,7 @@ fn create_segment(files: &Arc<dyn Files>, number: u64, cache_bytes: usize) -> Re
     Ok(Segment { number, database: Arc::new(database), file_state })
 }
 
-/// Begins a transaction with two-phase commit (docs: design/durability.md, "The database").
+/// Begins a transaction with two-phase commit (docs: design/storage.md, "The database").
 pub(crate) fn begin(database: &Database) -> Result<WriteTransaction, StorageError> {
     let mut transaction = database.begin_write()?;
     transaction.set_two_phase_commit(true);

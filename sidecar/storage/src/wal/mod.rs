@@ -9,7 +9,7 @@
 //! are only in the WAL are also in memory, and after a crash the next start moves them into the database
 //! before anything else. Rare kinds of writes, and entries too large to be written twice, go directly to the
 //! database, after all waiting records. The first commit of a generation of the write counter, such as a promise, is in
-//! both before it returns. Why, and what was measured: docs: design/durability.md, "The WAL"; the layout:
+//! both before it returns. Why, and what was measured: docs: design/storage.md, "The WAL"; the layout:
 //! docs/design/storage.md, "The WAL".
 
 mod file;

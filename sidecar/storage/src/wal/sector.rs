@@ -1,4 +1,4 @@
-//! The layout of a WAL file: a header, and sectors that each have a checksum (docs: design/durability.md, "Torn writes
+//! The layout of a WAL file: a header, and sectors that each have a checksum (docs: design/storage.md, "Torn writes
 //! and damage").
 //!
 //! ```text

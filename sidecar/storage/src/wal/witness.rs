@@ -1,4 +1,4 @@
-//! The witness: a small file that names the last commit that was synced (docs: design/durability.md, "Torn writes and damage").
+//! The witness: a small file that names the last commit that was synced (docs: design/storage.md, "Torn writes and damage").
 //!
 //! It is written after each commit's sync and is not synced itself. So it is exact after a process was killed,
 //! and a lower bound after a power cut. It reveals files that lack acknowledged commits although nothing in them

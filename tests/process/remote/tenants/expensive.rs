@@ -1,5 +1,5 @@
 //! A hostile tenant sends requests that are cheap to send and expensive to process. Each must meet a budget
-//! (docs: design/overload.md, "Bounded work"). The tests check that in the responses, and not by the clock.
+//! (docs: design/clients.md, "Bounded work"). The tests check that in the responses, and not by the clock.
 
 use super::hostile::work;
 use super::messages::Api;

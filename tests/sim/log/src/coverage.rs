@@ -108,7 +108,7 @@ kinds! {
         NoOpChosen = "no_op_chosen",
         /// A batch was chosen and counted.
         BatchChosen = "batch_chosen",
-        /// A batch after a higher LeaderStart was void (docs: design/consensus.md, "Settling earlier requests").
+        /// A batch after a higher LeaderStart was void (docs: design/protocol.md, "Settling earlier requests").
         VoidBatchChosen = "void_batch_chosen",
         /// A configuration was chosen and took effect.
         ConfigurationChosen = "configuration_chosen",

@@ -1,5 +1,5 @@
 //! The WAL in front of the database: after a kill, commits that are only in the WAL are still there,
-//! and nothing else is mistaken for a commit (docs: design/durability.md, "The WAL"). `disk_faults.rs` tests every power cut
+//! and nothing else is mistaken for a commit (docs: design/storage.md, "The WAL"). `disk_faults.rs` tests every power cut
 //! and every failing operation.
 
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! Loads of single streams through the stream cache (docs: design/indexes.md, "The stream cache").
+//! Loads of single streams through the stream cache (docs: design/storage.md, "The stream cache").
 
 use super::pages::ITEM_OVERHEAD;
 use crate::position::{Position, QueryHash};

@@ -1,4 +1,4 @@
-//! Selects the history files that a search must visit (docs: design/indexes.md, "The file index").
+//! Selects the history files that a search must visit (docs: design/storage.md, "The file index").
 
 use super::file_run::{FileRun, FileTerm};
 use crate::history::error::Error;

@@ -1,4 +1,4 @@
-//! The states of recently loaded streams, in the encoding in which they are sent (docs: design/indexes.md, "The stream cache").
+//! The states of recently loaded streams, in the encoding in which they are sent (docs: design/storage.md, "The stream cache").
 //!
 //! ```text
 //!   load --> get --hit--> the response

@@ -1,5 +1,5 @@
 //! Checkpoints of the application: its state at an index, streamed in and out, kept by every member beside
-//! the log in `DIR/checkpoints` (docs: design/protocol.md, "Snapshots, checkpoints, trim"; design/consensus.md, "Checkpoints").
+//! the log in `DIR/checkpoints` (docs: design/protocol.md, "Snapshots, checkpoints, trim"; design/protocol.md, "Checkpoints").
 //!
 //! ```text
 //!  application --Save--> file --Hold--> peers pull it --a quorum has it--> the log lists it

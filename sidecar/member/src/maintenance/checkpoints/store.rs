@@ -461,7 +461,7 @@ mod tests {
         assert_eq!((file_names(&store).len(), store.received_bytes(&used)), (1, 4));
     }
 
-    /// docs: design/consensus.md, "Checkpoints": what a peer may have counted stays until the log certainly does not name it.
+    /// docs: design/protocol.md, "Checkpoints": what a peer may have counted stays until the log certainly does not name it.
     #[tokio::test]
     async fn checkpoint_that_a_peer_may_have_counted_is_kept() {
         let dir = tempfile::tempdir().unwrap();

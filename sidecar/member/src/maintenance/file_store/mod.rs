@@ -1,5 +1,5 @@
 //! The life cycle of the immutable files that the log lists: history files and checkpoints (docs: design/storage.md, "Immutable
-//! files"; design/durability.md, "Immutable files"). [`synod_files::store`] creates them on the disk.
+//! files"; design/storage.md, "Immutable files"). [`synod_files::store`] creates them on the disk.
 //!
 //! Each module implements one step for both kinds. A kind supplies its format and its policy through the module's trait.
 //!

@@ -461,7 +461,7 @@ impl Handle {
     }
 
     /// Extends a timeout that suits a LAN with fast disks by the measured time of a few commands. Every timeout that waits for
-    /// a quorum goes through this (docs: reference/settings.md, "How timeouts adapt").
+    /// a quorum goes through this (docs: reference/limits.md, "How timeouts adapt").
     pub fn extend(&self, timeout: Duration) -> Duration {
         timeout + LATENCIES_PER_TIMEOUT * self.summary().commit_latency
     }

@@ -1,4 +1,4 @@
-//! Reads the applied log as one sequence of entries (docs: design/indexes.md, "Reads without pins").
+//! Reads the applied log as one sequence of entries (docs: design/storage.md, "Reads without pins").
 //!
 //! ```text
 //!   | history files, with their postings | slots, with the tag index |

@@ -1,4 +1,4 @@
-//! Slots in which others accepted a value that this version may be unable to read (docs: design/consensus.md,
+//! Slots in which others accepted a value that this version may be unable to read (docs: design/protocol.md,
 //! "Undecodable values").
 
 use crate::io::Notice;

@@ -10,7 +10,7 @@
 //!
 //! A call is passed to one leadership at a time, and the leader takes each forwarded call of a peer once. So after a
 //! LeaderStart of a higher ballot, a call that is not applied certainly never will be, and is retried (docs:
-//! design/consensus.md, "Settling earlier requests"). The leader takes the calls in order. If a client cancels a
+//! design/protocol.md, "Settling earlier requests"). The leader takes the calls in order. If a client cancels a
 //! forwarded call, an empty one is resent in its place, since the calls after it would wait forever otherwise.
 //!
 //! A call is a [`Group`] of commands, and is known by the request id of the first.

@@ -55,7 +55,7 @@ impl Node {
     ///
     /// No vote that exists now can help to choose a value in a later slot, unless its ballot is higher than this leader's:
     /// this leader has proposed nothing there, and its LeaderStart has settled all lower ballots
-    /// (docs: design/consensus.md, "Settling earlier requests").
+    /// (docs: design/protocol.md, "Settling earlier requests").
     pub(crate) fn last_proposed_slot(&self) -> Option<Slot> {
         let proposer = self.proposer.as_ref()?;
         let is_serving = proposer.is_serving();

@@ -115,7 +115,7 @@ impl Node {
     }
 
     /// LeaderStart settles every earlier ballot: what was proposed under one and is not applied by now never
-    /// will be (docs: design/consensus.md, "Settling earlier requests").
+    /// will be (docs: design/protocol.md, "Settling earlier requests").
     fn apply_leader_start(&mut self, slot: Slot, ballot: Ballot) {
         self.shared.disk.note_system_changed();
         if let Some(proposer) = &mut self.proposer

@@ -129,7 +129,7 @@ impl Node {
         proposer.reported_chosen = proposer.reported_chosen.max(chosen_through);
         // Once LeaderStart is proposed, every configuration that an earlier ballot could have proposed in has
         // promised. What a later promise reports was not chosen, and adopting it would contradict what
-        // LeaderStart settled (docs: design/consensus.md, "Settling earlier requests").
+        // LeaderStart settled (docs: design/protocol.md, "Settling earlier requests").
         let uses_reports = matches!(proposer.phase, Phase::Preparing | Phase::Recovering);
         inject!(LaterReportsIgnored, uses_reports = proposer.phase == Phase::Preparing);
         inject!(LateReport, uses_reports = true);

@@ -1,5 +1,5 @@
 //! Decisions about full disks: when appends are rejected, who leads, and what a member without space stores (docs:
-//! design/storage.md, "A full disk"; design/durability.md, "Full disks").
+//! design/storage.md, "A full disk"; design/storage.md, "Full disks").
 //!
 //! None of this affects safety: a member may drop any message, and vote in any slot.
 

@@ -185,7 +185,7 @@ impl FaultScheduler {
 
     /// Gives space to members that cannot finish their start without it. A member whose voters are gone must learn
     /// the newer ones before it votes, and the log may have to wait for it. This limit is known
-    /// (docs: design/durability.md, "Full disks").
+    /// (docs: design/storage.md, "Full disks").
     fn grow_blocked_members(&mut self) -> Result<(), Violation> {
         for id in self.world.running() {
             let is_starting =

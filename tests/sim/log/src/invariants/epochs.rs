@@ -1,5 +1,5 @@
 //! Fencing epochs and their ballots only increase. A batch of an older ballot after one adds nothing, and no
-//! leader proposes such a batch after its own LeaderStart (docs: design/consensus.md, "Settling earlier requests").
+//! leader proposes such a batch after its own LeaderStart (docs: design/protocol.md, "Settling earlier requests").
 
 use crate::violation::{Violation, violation};
 use synod_log::state_machine::SystemState;

@@ -22,7 +22,7 @@
 //! | a trim needs a quorum's snapshots and waits for lagging members | `trims` | docs: design/protocol.md, "Snapshots, checkpoints, trim" |
 //! | an installed snapshot is the whole state, the same bytes everywhere | `snapshots` | docs: design/protocol.md, "Snapshots", install |
 //! | an install keeps votes above its slot | `votes` | docs: design/protocol.md, "Snapshots", install |
-//! | a batch after a higher LeaderStart adds nothing | `epochs` | docs: design/consensus.md, "Settling earlier requests" |
+//! | a batch after a higher LeaderStart adds nothing | `epochs` | docs: design/protocol.md, "Settling earlier requests" |
 //! | a change of leader alone fails no command before its deadline | `early_failures` | docs: design/protocol.md, "Leader", 7 |
 //! | a slot record that was lost prevents promises until it heals | `outgoing` | docs: design/recovery.md, "Integrity" |
 //! | a subscriber's stream has no gap and no duplicate | `stream` | docs: reference/reliability.md, fault 43 |

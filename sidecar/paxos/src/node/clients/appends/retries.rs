@@ -1,4 +1,4 @@
-//! What a change of leader does to the commands that are in flight (docs: design/consensus.md, "Settling earlier requests").
+//! What a change of leader does to the commands that are in flight (docs: design/protocol.md, "Settling earlier requests").
 //!
 //! The log proves which of them the former leader has lost, and those are retried, so that their clients see only a delay.
 //! A client may have sent several commands without waiting, so a retry keeps its place: later commands are held until the
