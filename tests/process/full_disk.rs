@@ -8,11 +8,13 @@ use bytes::Bytes;
 use futures::TryStreamExt;
 use std::path::PathBuf;
 use std::time::Duration;
+use synod_client::wire::channel;
 use synod_client::{
     AppendError, AppendOptions, Client, Consistency, Outcome, ReadOptions, Reason, RequestError,
 };
 use synod_proto::admin::v1::admin_client::AdminClient;
-use synod_proto::v1::{Failure, SpaceLevel, StatusRequest};
+use synod_proto::v1::log_client::LogClient;
+use synod_proto::v1::{Failure, SpaceLevel, StatusRequest, TailRequest};
 use tonic::transport::Endpoint;
 
 const MIB: u64 = 1 << 20;
@@ -148,14 +150,25 @@ async fn full_disks_reject_appends_only() {
         assert_eq!(disk.reserve_bytes, RESERVE);
         assert!(member.ready().await.ready, "reads go on");
     }
+    // Members free their segments at different times, so even one of three equal disks may lack space for the last entries.
+    let mut behind = 0;
     for member in &cluster.members {
         assert_eq!(member.metric("synod_appends_rejected_disk_full"), 1);
-        assert_eq!(log_length_and_start(member).await, (last as usize, 1));
+        let status = member.status().await;
+        if status.behind && status.disk.unwrap().space_level() == SpaceLevel::Spent {
+            behind += 1;
+        } else {
+            assert_eq!(log_length_and_start(member).await, (last as usize, 1));
+        }
     }
+    assert!(behind <= 1, "a quorum has every entry");
     // Space from a larger volume.
     places.iter().for_each(|place| mounts.enlarge(place, 128));
     let more = until("appends are accepted again", || append(&cluster.members[0], "more".into())).await;
     assert_eq!(more, last + 1);
+    for member in &cluster.members {
+        assert_eq!(log_length_and_start(member).await, (more as usize, 1));
+    }
     let last = fill(&cluster).await;
     // Space from a trim.
     set_retention(&cluster, 8 * MIB).await;
@@ -281,7 +294,7 @@ async fn one_member_without_space_and_one_down() {
     assert_eq!(log_length_and_start(&cluster.members[spent]).await, (last as usize, 1));
 }
 
-/// A member that drops entries for lack of space still deletes what the others have trimmed.
+/// A member that drops entries for lack of space tells its readers so, and still deletes what the others have trimmed.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_trim_frees_a_member_that_drops_entries() {
@@ -296,6 +309,14 @@ async fn a_trim_frees_a_member_that_drops_entries() {
     log_length_and_start(spent).await;
     let _filler = exhaust_reserve(spent).await;
     let last = append(member, "dropped".into()).await.unwrap();
+    until("it knows that it is behind", || async { spent.status().await.behind.then_some(()).ok_or(()) })
+        .await;
+    // The SDK would retry the read.
+    let mut log = LogClient::new(channel(&spent.socket).unwrap());
+    let response = tokio::time::timeout(Duration::from_secs(5), log.tail(TailRequest::default())).await;
+    let failure = Failure::from_status(&response.expect("the read does not wait").unwrap_err()).unwrap();
+    assert!(failure.reason() == Reason::Behind && failure.message.contains("disk is full"), "{failure:?}");
+    assert_eq!(spent.client().tail(Consistency::Sequential).await.unwrap(), last - 1);
     set_retention(&cluster, MIB).await;
     until("it has space and catches up", || async {
         let state = (spent.metric("synod_disk_full"), spent.metric("synod_last_index"));

@@ -313,6 +313,7 @@ pub fn request_error(error: &RequestError) -> Failure {
             let failure = rejected(Reason::Behind, error).retry_after(NO_LEADER_RETRY_HINT);
             Failure { tail: Some(applied.0), ..failure }
         }
+        RequestError::BehindWithFullDisk => rejected(Reason::Behind, error).retry_after(IMPAIRED_RETRY_HINT),
         RequestError::Stopping => stopping(),
     }
 }

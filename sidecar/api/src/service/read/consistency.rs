@@ -26,7 +26,7 @@ pub(crate) async fn read_point(
     ensure_active(shared)?;
     let handle = shared.handle();
     let point = match consistency.and_then(|consistency| consistency.kind) {
-        None | Some(Kind::Linearizable(_)) => handle.read_point(Freshness::Linearizable, deadline).await,
+        None | Some(Kind::Linearizable(_)) => handle.client_read_point(deadline).await,
         Some(Kind::Sequential(Sequential { at_least })) => handle.applied(Index(at_least), deadline).await,
         Some(Kind::StaleBounded(StaleBounded { max, at_least })) => {
             let Some(bound) = max.as_ref().and_then(synod_proto::span) else {
@@ -49,7 +49,7 @@ pub(crate) async fn read_point(
 pub(crate) async fn catch_up(handle: &Handle, position: &Position, deadline: Instant) -> Result<Index> {
     let mut last = handle.position().index;
     if last < position.reached() {
-        last = handle.read_point(Freshness::Linearizable, deadline).await?;
+        last = handle.client_read_point(deadline).await?;
     }
     if last < position.reached() {
         let message = format!(

@@ -125,6 +125,12 @@ pub enum RequestError {
         /// The last index applied here.
         applied: Index,
     },
+    /// A read needs entries for which this member has no space.
+    #[error(
+        "this member's disk is full, so it lacks the newest entries: make the volume larger, use another member, or read with \
+         sequential consistency"
+    )]
+    BehindWithFullDisk,
     /// The member is stopping, or its disk was renewed.
     #[error("this member is stopping: try again in a moment")]
     Stopping,
@@ -314,7 +320,7 @@ impl Handle {
         outcome.map_err(|_| RequestError::Stopping)?.map_err(|rejection| self.explain(rejection))
     }
 
-    /// Converts a rejection to an error, which names the link to the leader if that is the cause.
+    /// Converts a rejection to an error, which names the link to the leader or the full disk if that is the cause.
     pub fn explain(&self, rejection: Rejection) -> RequestError {
         let is_unconfirmed_read = matches!(rejection, Rejection::NotConfirmed);
         if (is_unconfirmed_read || matches!(rejection, Rejection::NoLeader))
@@ -322,7 +328,22 @@ impl Handle {
         {
             return RequestError::LeaderUnreachable { link, is_unconfirmed_read };
         }
+        if is_unconfirmed_read && self.summary().is_behind_with_full_disk() {
+            return RequestError::BehindWithFullDisk;
+        }
         RequestError::Rejected(rejection)
+    }
+
+    /// Returns a linearizable read point for a client. Unlike the member's own tasks, a client does not wait for a full disk to
+    /// get space: it is told the cause at once, and can retry or go to another member.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn client_read_point(&self, deadline: Instant) -> Result<Index, RequestError> {
+        if self.summary().is_behind_with_full_disk() {
+            return Err(RequestError::BehindWithFullDisk);
+        }
+        self.read_point(Consistency::Linearizable, deadline).await
     }
 
     /// Returns a read point: what this member has applied by then is as fresh as `consistency` asks for.

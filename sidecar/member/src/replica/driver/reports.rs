@@ -133,6 +133,12 @@ impl StatusSummary {
         self.is_behind || self.is_full_alone || self.broken_link.is_some()
     }
 
+    /// Whether the member lags while its own disk is full. It then drops the entries of its peers, and cannot catch up until
+    /// it has space.
+    pub fn is_behind_with_full_disk(&self) -> bool {
+        self.is_behind && self.no_room == Some(DiskFull::Own)
+    }
+
     /// Why the member is inactive; `None` if it is active or about to become so.
     pub fn inactive_reason(&self) -> Option<&str> {
         match &self.state {
