@@ -344,6 +344,7 @@ bugs! {
     FillRacesWithApply = "fill-races-with-apply",
     FillSkipsPage = "fill-skips-page",
     CacheContinuesOlderCopy = "cache-continues-older-copy",
+    RecentLoadCoversLaterEntries = "recent-load-covers-later-entries",
     CacheMissesTruncation = "cache-misses-truncation",
     OldLockTokenPasses = "old-lock-token-passes",
     LockTokenInherited = "lock-token-inherited",

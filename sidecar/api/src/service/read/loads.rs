@@ -227,6 +227,13 @@ pub(super) fn fill_page(
     }
 }
 
+/// Tells the cache the version of a stream that was read from the log. `entries` are the last page of a load that shows it at `last`.
+pub(super) fn note_version(view: &ReadView, tag: &str, entries: &[(Index, LogEntry)], last: Index) {
+    if let Some((version, _)) = entries.last() {
+        view.handle.stream_cache().note_load(tag, *version, last, &view.history);
+    }
+}
+
 fn encode(view: &ReadView, tag: &str, entries: &[(Index, LogEntry)]) -> CachedStream {
     CachedStream::new(tag, entries, &view.history, view.handle.hasher(), encode_entry)
 }

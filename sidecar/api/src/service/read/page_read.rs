@@ -310,6 +310,10 @@ impl PageRead {
             let range = Range { through: if has_more { through } else { last }, ..range };
             loads::fill_page(view, tag, &page.entries, range, last, position.state_token);
         }
+        // A later page shows an earlier moment, under the rules of that time.
+        if let Some(tag) = stream.filter(|_| !has_more && self.moment.is_none()) {
+            loads::note_version(view, tag, &page.entries, last);
+        }
         let response = ReadResponse {
             entries: selection.encoded(page.entries),
             next: next.0,

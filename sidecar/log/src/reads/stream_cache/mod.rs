@@ -10,6 +10,7 @@
 //! [`History`], with which each hit is compared. So no rule or floor has to visit the cached streams. A deletion removes only
 //! the streams that share an entry with its own.
 
+mod recent_loads;
 mod reservation;
 mod stream;
 
@@ -29,6 +30,7 @@ use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use recent_loads::RecentLoads;
 use reservation::Reservation;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -40,7 +42,7 @@ const MAX_COPY_BYTES: usize = 64 << 10;
 const MAX_COPIES: usize = 8;
 /// Approximate memory of a record beside its name and its entries.
 const RECORD_OVERHEAD: usize = 256;
-/// The cache remembers one miss for this many bytes of its size.
+/// The cache remembers one miss, and the version that one load has found, for this many bytes of its size.
 const BYTES_PER_MISS: usize = 4_096;
 /// The most recently used records that one eviction passes over, which bounds its time.
 const MAX_SECOND_CHANCES: usize = 64;
@@ -98,6 +100,7 @@ pub struct StreamCache {
     /// A direct-mapped set of recent misses; empty until the cache is full.
     recent_misses: Vec<u64>,
     misses: u64,
+    recent_loads: RecentLoads,
     encode: Encoder,
 }
 
@@ -116,6 +119,7 @@ impl StreamCache {
             hand: TermHash(0),
             recent_misses: Vec::new(),
             misses: 0,
+            recent_loads: RecentLoads::new(max_bytes / BYTES_PER_MISS),
             encode,
         }
     }
@@ -271,7 +275,16 @@ impl StreamCache {
         self.evict();
     }
 
-    /// Gives an append the check that a search of the tag index would, if all that it needs is the version of a cached stream.
+    /// Remembers the version that a load of a whole stream has found at `through`, for the append that may follow. An empty stream is
+    /// not remembered, because only its name, and no version, tells it from another with the same term.
+    pub fn note_load(&mut self, tag: &str, version: Index, through: Index, history: &History) {
+        if let Some(hasher) = self.hasher.filter(|_| version > Index(0)) {
+            self.recent_loads.record(hasher.tag(tag), version, through, history);
+        }
+    }
+
+    /// Gives an append the check that a search of the tag index would, if all that it needs is the version of a stream that is cached
+    /// or was just loaded.
     pub fn check_version(&mut self, append: &mut Append, history: &History) {
         if let Some(check) = self.check_state(append, history) {
             append.set_state_check(check);
@@ -280,7 +293,9 @@ impl StreamCache {
             || append.ack().is_some()
             || append.conditions().count() > 1;
         let Some((tag, expected)) = append.expected_version().filter(|_| !needs_search) else { return };
-        let Some(version) = self.get(tag, history).map(CachedStream::version) else { return };
+        let Some(version) = self.get(tag, history).map(CachedStream::version) else {
+            return self.check_by_recent_load(append, history);
+        };
         // A higher version is one that this member has yet to apply, or one of a stream that has ended. The search tells which.
         if expected <= version {
             let conflict = (expected < version).then_some(version);
@@ -289,6 +304,17 @@ impl StreamCache {
                 through: self.through,
                 conflict,
             });
+        }
+    }
+
+    fn check_by_recent_load(&self, append: &mut Append, history: &History) {
+        // After a deletion, the stream is searched in any case, for what that has changed.
+        if append.condition().is_some_and(|condition| StateCheck::is_needed(history, condition)) {
+            return;
+        }
+        let Some((hasher, (tag, expected))) = self.hasher.zip(append.expected_version()) else { return };
+        if let Some(check) = self.recent_loads.check(hasher.tag(tag), expected, self.through, history) {
+            append.set_check(check);
         }
     }
 

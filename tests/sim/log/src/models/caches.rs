@@ -107,12 +107,15 @@ pub(super) struct CacheModel {
     /// Loads that have read their stream, and have yet to give these pages to the cache.
     slow_loads: Vec<(String, Vec<LoadedPage>)>,
     remembered: BTreeMap<String, Remembered>,
+    /// The version that the last load of each stream has read from the log.
+    loaded_versions: BTreeMap<String, Index>,
 }
 
 impl Default for CacheModel {
     fn default() -> CacheModel {
         let cache = StreamCache::new(CACHE_BYTES, encode);
-        CacheModel { transitions: 0, cache, slow_loads: Vec::new(), remembered: BTreeMap::new() }
+        let (slow_loads, remembered, loaded_versions) = Default::default();
+        CacheModel { transitions: 0, cache, slow_loads, remembered, loaded_versions }
     }
 }
 
@@ -283,6 +286,10 @@ impl CacheModel {
             token
         } else if expected.is_some() {
             let entries = read(step.log, &load(step.log, &query_of(vec![tag.into()], Vec::new())).0);
+            self.check_loaded_version(step, tag, version)?;
+            let loaded = entries.last().map_or(Index(0), |(index, _)| *index);
+            self.cache.note_load(tag, loaded, through, history);
+            self.loaded_versions.insert(tag.into(), loaded);
             if self.cache.reserve(tag) {
                 self.slow_loads.push((tag.into(), pages_of(tag, &entries, history, through, random)));
             }
@@ -303,6 +310,27 @@ impl CacheModel {
                 is_changed: false,
             });
         }
+        Ok(())
+    }
+
+    /// An append that expects the version of an earlier load passes without a search only if the stream still has that version.
+    fn check_loaded_version(
+        &mut self,
+        step: &Transition<'_>,
+        tag: &str,
+        version: Index,
+    ) -> Result<(), Violation> {
+        let Some(&loaded) = self.loaded_versions.get(tag) else { return Ok(()) };
+        let mut append = version_condition(tag, loaded, 0, Index(0));
+        self.cache.check_version(&mut append, step.after.history());
+        if append.check().through == Index(0) || !step.after.refresh_check(&mut append) {
+            return Ok(());
+        }
+        ensure!(
+            append.check().conflict.is_none() == (loaded == version),
+            "the version of a recent load is checked against later entries",
+            "{tag} was loaded at {loaded:?}, and is at {version:?}: {append:?}"
+        );
         Ok(())
     }
 
