@@ -11,7 +11,7 @@ use synod_log::reads::{Moment, StateFilter};
 use synod_log::{ClusterId, Index};
 use synod_member::failure::Result;
 use synod_member::replica::driver::{Handle, PageSize};
-use synod_member::replica::log_view::{Page, ReadView, Scan};
+use synod_member::replica::log_view::{BatchScan, Page, ReadView, Scan, Searcher};
 use synod_proto::v1::{Query, ReadMode, ReadRequest, ReadResponse};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -182,29 +182,41 @@ impl Batch {
             .into_iter()
             .filter_map(|miss| self.validate(remote, miss))
             .partition(|request| request.selection.is_filtered());
-        let scans = Vec::from_iter(filtered.iter().map(|request| {
-            (request.scan, request.selection.terms(&self.view.handle).clone(), request.state_items())
+        let scans = Vec::from_iter(filtered.iter().map(|request| BatchScan {
+            scan: request.scan,
+            query: request.selection.terms(&self.view.handle).clone(),
+            state_items: request.state_items(),
         }));
-        // The search may wait for the tag index, so it runs before the batch takes one of the few page permits.
-        let searched = if scans.is_empty() {
-            Vec::new()
-        } else {
-            self.view.search_batch(scans, self.last, MAX_PAGE.entries, deadline).await.unwrap_or_default()
-        };
-        let (candidates, filters): (Vec<_>, Vec<_>) = searched.into_iter().unzip();
-        self.permit = pages::acquire_permit().await;
-        let found = self.view.read_batch(candidates, MAX_PAGE.bytes / 2).await.unwrap_or_default();
-        for ((request, page), filter) in filtered.iter().zip(found).zip(&filters) {
+        let found = self.read_filtered(scans, deadline).await;
+        for (request, (page, filter)) in filtered.iter().zip(found) {
             let Some(page) = page.filter(|_| self.bytes < MAX_PAGE.bytes) else { continue };
             if !request.is_state || page.through >= self.last {
-                self.serve(request, page, request.is_state.then_some(filter), None);
+                self.serve(request, page, request.is_state.then_some(&filter), None);
             } else if let Ok(moment) =
                 Box::pin(request.selection.moment(&self.view, self.last, deadline)).await
             {
-                self.serve(request, page, Some(filter), Some(&moment));
+                self.serve(request, page, Some(&filter), Some(&moment));
             }
         }
         self.read_unfiltered(plain).await;
+    }
+
+    /// Takes the batch's page permit, and reads the scans. The result is empty if that fails.
+    async fn read_filtered(
+        &mut self,
+        scans: Vec<BatchScan>,
+        deadline: Instant,
+    ) -> Vec<(Option<Page>, StateFilter)> {
+        // A searcher may wait for the tag index, so it is made before the batch takes one of the few page permits.
+        let whole_log = Range { after: Index(0), through: self.last };
+        let searcher = match scans.is_empty() {
+            true => None,
+            false => Searcher::new(self.view.clone(), whole_log, deadline).await.ok(),
+        };
+        self.permit = pages::acquire_permit().await;
+        let Some(searcher) = searcher else { return Vec::new() };
+        let bounds = PageSize { bytes: MAX_PAGE.bytes / 2, ..MAX_PAGE };
+        searcher.read_batch(scans, bounds).await.unwrap_or_default()
     }
 
     fn validate(
@@ -274,6 +286,9 @@ impl Batch {
         if let Some(tag) = stream.filter(|_| *fills_cache) {
             let range = Range { after: Index(0), through: page.through };
             loads::fill_page(&self.view, tag, &selected, range, self.last, state_token);
+        }
+        if let Some(tag) = stream.filter(|_| !more) {
+            loads::note_version(&self.view, tag, &selected, self.last);
         }
         let entries = selection.encoded(selected);
         self.bytes += entries.iter().map(memory_size).sum::<usize>();

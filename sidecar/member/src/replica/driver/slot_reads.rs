@@ -1,11 +1,11 @@
 //! Reads entries from the slots, as they were appended, and has damaged slot records repaired.
 
 use super::handle::{Command, Handle};
-use crate::storage::{LogReader, ScrubPosition, ScrubReport, StorageError};
-use std::sync::Arc;
+use crate::storage::{ScrubPosition, ScrubReport, StorageError};
 use std::time::Duration;
 use synod_log::value::LogEntry;
 use synod_log::{Index, Slot};
+use synod_net::runtime::blocking::run_blocking;
 use tokio::time::Instant;
 
 /// Bytes of records after a damaged one that are checked for further damage.
@@ -50,10 +50,16 @@ impl Handle {
         through: Index,
         PageSize { entries, bytes }: PageSize,
     ) -> Result<Vec<LogEntry>, StorageError> {
-        match self.0.cache.entries(from..=through, entries, bytes) {
-            Ok(found) => Ok(found),
-            Err(stored) => self.read_stored(move |reader| reader.entries(from, stored, entries, bytes)).await,
+        let stored = match self.0.cache.entries(from..=through, entries, bytes) {
+            Ok(found) => return Ok(found),
+            Err(stored) => stored,
+        };
+        let reader = self.0.reader.clone();
+        let found = run_blocking(move || reader.entries(from, stored, entries, bytes)).await;
+        if let Err(StorageError::DamagedRecord { slot }) = found {
+            self.request_repair(slot).await;
         }
+        found
     }
 
     /// As [`Handle::try_entries`], for a thread that may block.
@@ -71,9 +77,20 @@ impl Handle {
         found
     }
 
+    /// As [`Handle::blocking_entries_at`], if all those entries are in memory.
+    pub(crate) fn cached_entries_at(&self, indexes: &[Index], bytes: usize) -> Option<Vec<LogEntry>> {
+        let (mut found, mut left) = (Vec::new(), bytes.max(1));
+        while let Some(&next) = indexes.get(found.len()).filter(|_| left > 0) {
+            let entry = self.0.cache.entries(next..=next, 1, 1).ok()?.pop()?;
+            left = left.saturating_sub(entry.entry.size());
+            found.push(entry);
+        }
+        Some(found)
+    }
+
     /// Returns the entries at these applied indexes, and ends after about `bytes`, with one entry at least. If they are sorted,
-    /// each page is read once. It does not wait for the repair of a damaged record.
-    pub(crate) async fn try_entries_at(
+    /// each page is read once. Does blocking I/O, and requests no repair of a damaged record.
+    pub(crate) fn blocking_entries_at(
         &self,
         indexes: &[Index],
         bytes: usize,
@@ -85,8 +102,8 @@ impl Handle {
                 Some(entry) => entry,
                 None => {
                     let following = rest.iter().take_while(|index| cached(**index).is_none());
-                    let stored: Arc<[Index]> = std::iter::once(next).chain(following).copied().collect();
-                    self.read_stored(move |reader| reader.entries_at(&stored, left)).await?
+                    let stored = Vec::from_iter(std::iter::once(next).chain(following).copied());
+                    self.0.reader.entries_at(&stored, left)?
                 }
             };
             if more.is_empty() {
@@ -101,25 +118,16 @@ impl Handle {
         Ok(found)
     }
 
-    /// Reads entries from the disk, and asks the peers for a damaged record.
-    async fn read_stored(
-        &self,
-        read: impl FnOnce(&LogReader) -> Result<Vec<LogEntry>, StorageError> + Send + 'static,
-    ) -> Result<Vec<LogEntry>, StorageError> {
-        let reader = self.0.reader.clone();
-        let reading = tokio::task::spawn_blocking(move || read(&reader));
-        let found =
-            reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?;
-        if let Err(StorageError::DamagedRecord { slot }) = found
-            && !self.status().await.is_ok_and(|report| report.status.damaged.contains(&slot))
-        {
-            // The records after a damaged one are often damaged as well: request all of them at once.
-            let more =
-                self.scrub(ScrubPosition::Record(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
-            self.report_damaged_record(slot);
-            more.unwrap_or_default().into_iter().for_each(|slot| self.report_damaged_record(slot));
+    /// Asks the peers for a record that a read has found damaged, unless that has been done.
+    pub(crate) async fn request_repair(&self, slot: Slot) {
+        if self.status().await.is_ok_and(|report| report.status.damaged.contains(&slot)) {
+            return;
         }
-        found
+        // The records after a damaged one are often damaged as well: request all of them at once.
+        let more =
+            self.scrub(ScrubPosition::Record(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
+        self.report_damaged_record(slot);
+        more.unwrap_or_default().into_iter().for_each(|slot| self.report_damaged_record(slot));
     }
 
     /// Runs `attempt`, and again after each repair while it meets a damaged record, for up to [`HEAL_TIMEOUT`]. Whatever an

@@ -143,6 +143,29 @@ impl ReadView {
         indexes: &[Index],
         bytes: usize,
     ) -> Result<(Vec<(Index, LogEntry)>, usize), ReadError> {
+        let Some(&lowest) = indexes.iter().min() else { return Ok((Vec::new(), 0)) };
+        // Entries in memory cost less than the handover to a blocking thread.
+        if lowest > self.history.manifest.sealed_through
+            && let Some(cached) = self.handle.cached_entries_at(indexes, bytes)
+        {
+            let entries = Vec::from_iter(indexes.iter().copied().zip(self.slot_result(lowest, Ok(cached))?));
+            let examined = entries.len();
+            return Ok((entries, examined));
+        }
+        let (view, indexes) = (self.clone(), indexes.to_vec());
+        let read = run_blocking(move || view.blocking_read_at(&indexes, bytes)).await;
+        if let Err(ReadError::Storage(StorageError::DamagedRecord { slot })) = read {
+            self.handle.request_repair(slot).await;
+        }
+        read
+    }
+
+    /// As [`ReadView::read_at`], but it does blocking I/O, and requests no repair of a damaged record.
+    pub(super) fn blocking_read_at(
+        &self,
+        indexes: &[Index],
+        bytes: usize,
+    ) -> Result<(Vec<(Index, LogEntry)>, usize), ReadError> {
         let is_sealed = |index: Index| index <= self.history.manifest.sealed_through;
         let mut entries = Vec::new();
         let mut examined = 0;
@@ -154,8 +177,7 @@ impl ReadView {
             let is_in_files = is_sealed(rest[0]);
             let run = &rest[..rest.partition_point(|index| is_sealed(*index) == is_in_files)];
             let found = if is_in_files {
-                let (view, run) = (self.clone(), run.to_vec());
-                match run_blocking(move || view.sealed_entries(&run, bytes_left)).await {
+                match self.sealed_entries(run, bytes_left) {
                     // What was read does not wait for object storage. The next page fetches these blocks.
                     Err(ReadError::Evicted(_)) if examined > 0 => break,
                     found => found?,
@@ -163,7 +185,7 @@ impl ReadView {
             } else {
                 let lowest = run.iter().copied().fold(rest[0], Index::min);
                 self.check_slots(lowest)?;
-                let read = self.handle.try_entries_at(run, bytes_left).await;
+                let read = self.handle.blocking_entries_at(run, bytes_left);
                 self.slot_result(lowest, read)?.into_iter().map(Some).collect()
             };
             examined += found.len();

@@ -18,6 +18,7 @@ mod source;
 mod tombstones;
 mod view;
 
+pub use batch::BatchScan;
 pub(crate) use cold::ColdError;
 pub use entries::Page;
 pub use names::Listing;
