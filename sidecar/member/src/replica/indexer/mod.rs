@@ -29,8 +29,8 @@ use tokio::time::sleep;
 
 /// The index's folder in the data directory.
 pub(crate) const FOLDER: &str = "index";
-/// Shortest interval between two checks for the log's first term. Until then, appends do not wake this task each time.
-const FIRST_TERM_INTERVAL: Duration = Duration::from_millis(20);
+/// How long new entries collect while nobody waits for their postings, so that appends do not wake this task each time.
+const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// Interval of checks for trims and free space, and of attempts after an error.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Bytes of entries after which a memtable is written. It bounds what a restart reads from the log.
@@ -99,7 +99,7 @@ async fn wait_for_first_term(handle: &Handle) {
             state.index.trim(last);
             return state.watches.announce(Span { first: 1, last }, &[]);
         }
-        sleep(FIRST_TERM_INTERVAL).await;
+        sleep(BATCH_INTERVAL).await;
         // The handle keeps the sender alive.
         drop(positions.changed().await);
     }
@@ -120,8 +120,15 @@ async fn feed(handle: &Handle) {
             if state.is_stalled() {
                 state.watches.trigger_all();
             }
+            let new_entries = async {
+                if state.watches.is_empty() {
+                    // Either outcome ends the pause.
+                    drop(tokio::time::timeout(BATCH_INTERVAL, state.demand.notified()).await);
+                }
+                positions.changed().await
+            };
             tokio::select! {
-                _ = positions.changed() => {}
+                _ = new_entries => {}
                 () = state.feeder.notified() => {}
             }
             continue;

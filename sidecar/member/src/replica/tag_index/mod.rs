@@ -64,6 +64,7 @@ impl TagIndex {
             let behind = Behind { through: view.through() };
             // A view keeps files from being deleted.
             drop(view);
+            self.0.demand.notify_one();
             tokio::select! {
                 biased;
                 () = tokio::time::sleep_until(deadline) => return Err(behind),
@@ -76,6 +77,7 @@ impl TagIndex {
     pub fn watch(&self, query: &TermQuery, after: Index) -> MatchWatch<'_> {
         let state = &*self.0;
         let (watch, announced) = state.watches.register(&state.log, query, after);
+        state.demand.notify_one();
         // What was announced before the registration must be looked up.
         let is_clear = announced <= after || {
             let view = self.current_view();

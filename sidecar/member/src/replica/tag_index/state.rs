@@ -21,6 +21,8 @@ pub struct State {
     pub(crate) progress: Notify,
     /// Tells the feeder that the index has a hole, or room for more postings.
     pub(crate) feeder: Notify,
+    /// Tells the feeder that a reader or a watch waits for new entries to be indexed.
+    pub(crate) demand: Notify,
     /// Tells the compactor that a memtable is full.
     pub(crate) compactor: Notify,
     /// Whether the compactor's last step could not write a memtable.
@@ -31,10 +33,10 @@ pub struct State {
 
 impl State {
     pub(super) fn new(log: Arc<EntryCache>, budget: MemoryBudget, metrics: Arc<Metrics>) -> State {
-        let (watches, progress, feeder, compactor, cannot_write, unreadable) = Default::default();
+        let (watches, progress, feeder, demand, compactor, cannot_write, unreadable) = Default::default();
         let options = Options { filter_bytes: budget.bloom_filters(), ..Options::default() };
         let index = synod_files::index::Index::new(options);
-        State { log, metrics, index, watches, progress, feeder, compactor, cannot_write, unreadable }
+        State { log, metrics, index, watches, progress, feeder, demand, compactor, cannot_write, unreadable }
     }
 
     /// Whether the index takes no postings until the disk has space, or a record of the log is repaired.

@@ -98,6 +98,11 @@ impl Watches {
         self.0.lock().skip_to(through);
     }
 
+    /// Whether no watch is registered.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.lock().waiters.is_empty()
+    }
+
     /// Triggers every watch.
     pub(crate) fn trigger_all(&self) {
         let registry = self.0.lock();
