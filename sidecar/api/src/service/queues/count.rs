@@ -1,6 +1,10 @@
 //! Counts the jobs that a queue's scan has not reached, from the postings.
 
+mod pages;
+
 use super::jobs::{JobReader, PAGE_BYTES, look_up};
+use pages::{Backlog, Backlogs, CountedPage, Pages};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use synod_log::Index;
 use synod_log::history::Range;
@@ -19,6 +23,18 @@ const MAX_PAGES: usize = 512;
 
 /// Counts run one at a time, so that they cannot take the threads that reads need.
 static COUNT_PERMIT: Semaphore = Semaphore::const_new(1);
+/// What earlier counts have found.
+static BACKLOGS: Mutex<Backlogs> = Mutex::new(Backlogs::new());
+
+/// The sources of one count.
+#[derive(Clone, Copy)]
+struct Counter<'a> {
+    postings: &'a Searcher,
+    queue: &'a QueueProgress,
+    /// See [`Backlog`]. Both were read before the postings.
+    recoveries: u32,
+    change_count: u64,
+}
 
 /// A number of jobs.
 #[derive(Debug, Default)]
@@ -35,35 +51,63 @@ pub(super) struct Tally {
 
 impl Tally {
     /// Adds the jobs in `range`: the timers of a bucket, or else the ordinary ones.
-    fn add(
-        &mut self,
-        postings: &Searcher,
-        queue: &QueueProgress,
-        bucket: Option<TermHash>,
-        range: Range,
-    ) -> Result<(), ReadError> {
+    fn add(&mut self, counter: Counter<'_>, bucket: Option<TermHash>, range: Range) -> Result<(), ReadError> {
+        let Counter { postings, queue, recoveries, change_count } = counter;
         let versions = &queue.filter.versions;
         for (position, version) in versions.iter().enumerate() {
             let through =
                 versions.get(position + 1).map_or(range.through, |next| next.after.min(range.through));
-            let mut rest = Range { after: range.after.max(version.after), through };
+            let range = Range { after: range.after.max(version.after), through };
             let terms =
                 bucket.into_iter().fold(version.query.terms(queue.hasher), |terms, bucket| terms.and(bucket));
-            while rest.after < rest.through && self.count < MAX_COUNT && self.pages < MAX_PAGES {
-                let (jobs, end) = match bucket {
-                    Some(_) => postings.find(&terms, rest, PAGE)?,
-                    None => ordinary_jobs(postings, queue, &terms, rest)?,
-                };
-                self.count += jobs.len() as u64;
-                let mut jobs = jobs.into_iter();
-                self.sample.extend(jobs.by_ref().take(PAGE - self.sample.len()));
-                self.first_unsampled = jobs.next().into_iter().chain(self.first_unsampled).min();
-                self.pages += usize::from(end < rest.through);
-                rest.after = end;
-            }
-            self.is_estimate |= rest.after < rest.through;
+            let backlog = Backlog { hasher: queue.hasher, terms, recoveries, change_count };
+            let mut counted = BACKLOGS.lock().take(&backlog);
+            counted.forget_before(range.after);
+            self.add_pages(range, &mut counted, |rest| match bucket {
+                Some(_) => postings.find(&backlog.terms, rest, PAGE),
+                None => ordinary_jobs(postings, queue, &backlog.terms, rest),
+            })?;
+            BACKLOGS.lock().put(backlog, counted);
         }
         Ok(())
+    }
+
+    /// Adds the jobs in `rest`, page by page. `search` returns the first jobs of a range, and the index up to which it has searched.
+    fn add_pages(
+        &mut self,
+        mut rest: Range,
+        counted: &mut Pages,
+        mut search: impl FnMut(Range) -> Result<(Vec<Index>, Index), ReadError>,
+    ) -> Result<(), ReadError> {
+        while rest.after < rest.through && self.count < MAX_COUNT && self.pages < MAX_PAGES {
+            // Once the sample is complete, only the number of a page's jobs matters.
+            let needs_only_number = self.first_unsampled.is_some_and(|index| index <= rest.after);
+            let page = match counted.get(rest).filter(|_| needs_only_number) {
+                Some(page) => page,
+                None => {
+                    let range = counted.uncounted(rest);
+                    let (jobs, through) = search(range)?;
+                    let page = CountedPage { through, jobs: jobs.len() as u64 };
+                    self.add_to_sample(jobs);
+                    // A page that the range has cut short would leave the next count with more and smaller ones.
+                    if needs_only_number && through < range.through {
+                        counted.insert(rest.after, page);
+                    }
+                    page
+                }
+            };
+            self.count += page.jobs;
+            self.pages += usize::from(page.through < rest.through);
+            rest.after = page.through;
+        }
+        self.is_estimate |= rest.after < rest.through;
+        Ok(())
+    }
+
+    fn add_to_sample(&mut self, jobs: Vec<Index>) {
+        let mut jobs = jobs.into_iter();
+        self.sample.extend(jobs.by_ref().take(PAGE - self.sample.len()));
+        self.first_unsampled = jobs.next().into_iter().chain(self.first_unsampled).min();
     }
 
     /// Subtracts the jobs of the sample that are cancelled or deleted.
@@ -139,9 +183,11 @@ impl Untracked {
         }
         // The semaphore is never closed. The permit outlives a request that is cancelled.
         let permit = Arc::new(COUNT_PERMIT.acquire().await.ok());
+        let recoveries = reader.handle.summary().recoveries;
+        let change_count = ReadView::new(reader.handle).history.manifest.change_count;
         let search = move |postings: &Searcher| {
             let _permit = permit;
-            Untracked::search(postings, &queue)
+            Untracked::search(Counter { postings, queue: &queue, recoveries, change_count })
         };
         counts = look_up(reader.handle, through, reader.deadline, search).await?;
         counts.due.correct(reader).await?;
@@ -149,7 +195,8 @@ impl Untracked {
         Ok(counts)
     }
 
-    fn search(postings: &Searcher, queue: &QueueProgress) -> Result<Untracked, ReadError> {
+    fn search(counter: Counter<'_>) -> Result<Untracked, ReadError> {
+        let Counter { postings, queue, .. } = counter;
         let mut counts = Untracked::default();
         if queue.may_have_timers(queue.scanned.timer) {
             let query = queue.terms(Index(0));
@@ -159,16 +206,47 @@ impl Untracked {
                 TimerSearch { after: queue.scanned.timer, through: queue.end.timer, ..scheduled.clone() };
             for (search, tally) in [(due, &mut counts.due), (scheduled, &mut counts.scheduled)] {
                 for (bucket, range) in search.buckets(postings)? {
-                    tally.add(postings, queue, Some(bucket), range)?;
+                    tally.add(counter, Some(bucket), range)?;
                 }
             }
         }
-        counts.due.add(
-            postings,
-            queue,
-            None,
-            Range { after: queue.scanned.index, through: queue.end.index },
-        )?;
+        counts.due.add(counter, None, Range { after: queue.scanned.index, through: queue.end.index })?;
         Ok(counts)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Counts a queue that has every third entry of the range as a job. Also returns the number of searches.
+    fn count(counted: &mut Pages, after: u64, through: u64) -> (Tally, usize) {
+        let (mut tally, mut searches) = (Tally::default(), 0);
+        let search = |range: Range| {
+            searches += 1;
+            let matches = (range.after.next().0..=range.through.0).filter(|index| index % 3 == 0);
+            let jobs = Vec::from_iter(matches.take(PAGE).map(Index));
+            let through = if jobs.len() == PAGE { jobs[PAGE - 1] } else { range.through };
+            Ok((jobs, through))
+        };
+        counted.forget_before(Index(after));
+        tally.add_pages(Range { after: Index(after), through: Index(through) }, counted, search).unwrap();
+        (tally, searches)
+    }
+
+    #[test]
+    fn repeated_count_searches_only_the_ends_of_a_backlog() {
+        let mut counted = Pages::default();
+        assert!(count(&mut counted, 0, 900_000).1 > 70);
+        // Workers advance and producers append. One member's read point may be behind that of the previous count.
+        for (after, through) in
+            [(0, 900_000), (5, 900_001), (20_000, 905_000), (300_001, 700_000), (300_001, 910_000)]
+        {
+            let (tally, searches) = count(&mut counted, after, through);
+            let (fresh, _) = count(&mut Pages::default(), after, through);
+            assert_eq!(tally.count, through / 3 - after / 3);
+            assert_eq!((tally.sample, tally.first_unsampled), (fresh.sample, fresh.first_unsampled));
+            assert!(searches <= 5 && !tally.is_estimate, "{searches} searches after {after}");
+        }
     }
 }
