@@ -83,6 +83,25 @@ async fn append_long(log: &mut LogClient<Channel>, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn recreated_stream_is_loaded_without_its_deleted_entries() {
+    let cluster = Cluster::start_formed(1).await;
+    let mut log = connect(&cluster.members[0]).await;
+    let request = ReadRequest { stream: Some("long:1".into()), ..ReadRequest::default() };
+    append_long(&mut log, 3_000).await;
+    let before = log.read(request.clone()).await.unwrap().into_inner();
+    log.append(tombstone("long:1", Tombstone::Delete)).await.unwrap();
+    let empty = log.read(request.clone()).await.unwrap().into_inner();
+    assert!(empty.entries.is_empty() && !empty.more && empty.through == 3_001, "{empty:?}");
+
+    append_long(&mut log, 100).await;
+    let first = log.read(request).await.unwrap().into_inner();
+    assert!(!first.more, "the load takes one page");
+    assert_eq!(follow(&mut log, first).await.0, Vec::from_iter(3_002..=3_101));
+    // A load that began before the deletion still shows the stream as it was then.
+    assert_eq!(follow(&mut log, before).await.0, Vec::from_iter(1..=3_000));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn long_stream_is_read_from_the_log_once() {
     let cluster = Cluster::start_formed(1).await;
     let mut log = connect(&cluster.members[0]).await;

@@ -27,4 +27,4 @@ pub use snapshot::{Reset, Snapshot};
 pub use source::{FirstMatch, RemoteStreams, Source};
 pub(crate) use source::{first_matches, page_of_matches};
 pub(crate) use state_filter::StreamIndex;
-pub use state_filter::{StateFilter, has_expired_since};
+pub use state_filter::{StateFilter, has_expired_since, last_tombstone_after};

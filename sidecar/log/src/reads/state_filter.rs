@@ -120,6 +120,19 @@ pub fn has_expired_since<S: Source>(source: &S, tag: &str, index: Index) -> Resu
     Ok(StreamIndex { source, tag }.last_tombstone(Range { after: index, through })?.is_some())
 }
 
+/// The stream's last tombstone after `index`. Its entries before that belong to an earlier stream of the same name.
+///
+/// # Errors
+/// The first error of the source.
+pub fn last_tombstone_after<S: Source>(
+    source: &S,
+    tag: &str,
+    index: Index,
+) -> Result<Option<Index>, S::Error> {
+    let stream = StreamIndex { source, tag };
+    stream.last_tombstone(stream.after(index))
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Bounds {
     /// The stream's state has no entry up to this index.

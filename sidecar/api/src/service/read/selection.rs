@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use synod_files::index::Direction;
 use synod_log::Index;
 use synod_log::query::{Query, TermQuery};
-use synod_log::reads::{Feed, Moment, ResumeToken, StateFilter};
+use synod_log::reads::{Feed, Moment, ResumeToken, StateFilter, last_tombstone_after};
 use synod_log::retention::Footprint;
 use synod_log::value::{LogEntry, SystemEntryKind};
 use synod_member::failure::{self, Result};
@@ -20,6 +20,9 @@ use synod_net::access::{Grant, Permission};
 use synod_proto::codec;
 use synod_proto::v1;
 use tokio::time::Instant;
+
+/// With this many candidates, a lookup of the stream's last tombstone costs less than reading entries that it may have deleted.
+const MANY_CANDIDATES: usize = 64;
 
 /// What a reader accepts of removals (docs: reference/api.md, "Reading after retention").
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -287,6 +290,13 @@ impl Selection {
         loop {
             // The search may wait for the tag index, so it runs before the page takes one of the few permits.
             let candidates = scan.candidates(view, self.terms(&view.handle), deadline).await?;
+            if let Some(filter) = state
+                && candidates.as_ref().is_some_and(|found| found.count() >= MANY_CANDIDATES)
+                && let Some(tombstone) = Box::pin(self.deleted_through(view, scan, filter, deadline)).await?
+            {
+                scan.range.after = tombstone;
+                continue;
+            }
             let permit = acquire_permit().await;
             let page = scan.read(view, candidates).await?;
             let Page { entries: stored, mut through } =
@@ -312,6 +322,21 @@ impl Selection {
             }
             return Ok((Page { entries, through }, permit));
         }
+    }
+
+    /// The tombstone after which a forward load of a whole stream can continue. Until a purge, the index still lists the entries
+    /// of a stream that was deleted and created again.
+    async fn deleted_through(
+        &self,
+        view: &ReadView,
+        scan: Scan,
+        filter: &StateFilter,
+        deadline: Instant,
+    ) -> Result<Option<Index>, ReadError> {
+        let after = scan.range.after;
+        let may_skip = scan.direction == Direction::Forward && view.history.deletions.last_tombstone > after;
+        let Some(tag) = self.whole_stream().filter(|_| may_skip).map(str::to_owned) else { return Ok(None) };
+        view.search(filter.through, deadline, move |source| last_tombstone_after(source, &tag, after)).await
     }
 
     /// The filter with the bounds of the streams of these entries.

@@ -40,6 +40,13 @@ pub struct Candidates {
     pub(super) through: Index,
 }
 
+impl Candidates {
+    /// Their number.
+    pub fn count(&self) -> usize {
+        self.indexes.len()
+    }
+}
+
 /// Where the postings of a range are.
 enum Tier {
     Files,
