@@ -10,7 +10,7 @@ pub(crate) const DEFAULT_MEMORY_REQUEST_MIB: u64 = 256;
 /// The budget is one part in this many. The rest is for the buffers that bursts fill, and for the page cache, which the kernel
 /// counts against the container.
 const BUDGET_DIVISOR: u64 = 4;
-/// What even a small container must leave outside the budget: under ordinary load, a member uses up to 100 MiB more.
+/// What even a small container must leave outside the budget: under ordinary load, a member uses up to 110 MiB more.
 const MIN_HEADROOM_MIB: u64 = 128;
 /// A member does not start with less.
 const MIN_BUDGET_MIB: u64 = 8;
