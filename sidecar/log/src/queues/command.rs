@@ -3,8 +3,7 @@
 use super::choice::Choice;
 use super::config::{LEASE_RULE, QueueConfig, require};
 use super::filter::{Cursor, Match, QueryVersion};
-use super::job::ClaimId;
-use super::status::JobStatus;
+use super::job::{ClaimId, JobStatus};
 use crate::query::TermHash;
 use crate::settings::Settings;
 use crate::state_machine::{CommandError, Receipt};

@@ -33,6 +33,30 @@ pub enum JobState {
     Leased(#[n(0)] Duration),
 }
 
+/// What an unfinished job waits for. Unlike [`JobState`], it also covers dead letters and jobs without a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum JobStatus {
+    /// A claim.
+    #[n(0)]
+    Available,
+    /// Its due time.
+    #[n(1)]
+    Scheduled,
+    /// Its worker.
+    #[n(2)]
+    Leased,
+    /// The end of its backoff or snooze.
+    #[n(3)]
+    Retrying,
+    /// Other jobs of its group.
+    #[n(4)]
+    Blocked,
+    /// An administrator: it is a dead letter.
+    #[n(5)]
+    Dead,
+}
+
 /// An entry that a queue tracks. A snapshot may have 100,000 of them, so it leaves out the fields that have their defaults.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 #[cbor(map)]

@@ -64,12 +64,11 @@ pub use config::QueueConfig;
 pub use filter::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 pub use finished_jobs::FinishedJobs;
 pub use grant_version::{GrantFreshness, GrantVersion};
-pub use job::{ClaimId, DeclarationId, Job, JobState};
+pub use job::{ClaimId, DeclarationId, Job, JobState, JobStatus};
 pub use jobs::Jobs;
 pub use outcomes::JobOutcome;
 pub use pool::RecordLimit;
 pub use queue::{Expedited, Queue};
-pub use status::JobStatus;
 
 use crate::arithmetic::log_time_after;
 use crate::encoding::is_default;

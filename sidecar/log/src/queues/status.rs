@@ -4,35 +4,10 @@
 //! listed as dead is cancelled "if dead" exactly as long as a new listing would still call it so.
 
 use super::filter::{Cursor, Match};
-use super::job::{Job, JobState};
+use super::job::{Job, JobState, JobStatus};
 use super::queue::Queue;
 use crate::types::Index;
 use alloc::vec::Vec;
-use minicbor::{Decode, Encode};
-
-/// What an unfinished job waits for. Unlike [`JobState`], it also covers dead letters and jobs without a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-#[cbor(index_only)]
-pub enum JobStatus {
-    /// A claim.
-    #[n(0)]
-    Available,
-    /// Its due time.
-    #[n(1)]
-    Scheduled,
-    /// Its worker.
-    #[n(2)]
-    Leased,
-    /// The end of its backoff or snooze.
-    #[n(3)]
-    Retrying,
-    /// Other jobs of its group.
-    #[n(4)]
-    Blocked,
-    /// An administrator: it is a dead letter.
-    #[n(5)]
-    Dead,
-}
 
 impl Queue {
     /// The status of a job that has this record.
