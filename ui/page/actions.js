@@ -32,9 +32,12 @@ export function guardPresses() {
   // The user has moved the page, and so expects another button under the pointer.
   for (const event of ["wheel", "popstate"]) addEventListener(event, forgetAim, { passive: true });
   // The second click of a double click, or a repeat of a held key, may land on a button that the first has uncovered.
+  // If the first has closed a dialog, the second was not meant for a row or a link either.
+  let beganInDialog = false;
   function ignoreRepeat(event) {
     const isRepeat = event.type === "click" ? event.detail > 1 : event.repeat && event.key === "Enter";
-    if (!isRepeat || !event.target.closest("button, input")) return;
+    if (!isRepeat) beganInDialog = Boolean(event.target.closest("dialog"));
+    if (!isRepeat || !(beganInDialog || event.target.closest("button, input"))) return;
     event.preventDefault();
     event.stopPropagation();
   }

@@ -9,7 +9,7 @@ import { showAppendForm } from "./append.js";
 import { cluster, health, read, refresh, staleness } from "./cluster.js";
 import { Consumers } from "./consumers.js";
 import { Locks, Schedules } from "./coordination.js";
-import { openedDialog } from "./dialog.js";
+import { closeDialog, openedDialog } from "./dialog.js";
 import { element, navigate, notice, redraw, time, url } from "./dom.js";
 import { Entries } from "./entries.js";
 import { cleanInput, plural } from "./format.js";
@@ -120,7 +120,8 @@ document.addEventListener("visibilitychange", refreshViews);
 await refreshCluster();
 addEventListener("popstate", () => {
   takeToken();
-  redraw();
+  // A question belongs to the view that has asked it.
+  closeDialog();
 });
 for (;;) {
   await new Promise((resolve) => setTimeout(resolve, POLL_MS));

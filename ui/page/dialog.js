@@ -1,6 +1,6 @@
 // Modal dialogs, and the one way to ask before an action.
 
-import { element, redraw, useEffect, useRef } from "./dom.js";
+import { element, redraw, useEffect, useRef, useState } from "./dom.js";
 
 /** @type {{ component: Function, properties: object } | null} */
 let opened = null;
@@ -15,11 +15,12 @@ export const openedDialog = () => opened && element(opened.component, opened.pro
  * @param {object} properties
  */
 export function openDialog(component, properties = {}) {
-  function onClose() {
-    opened = null;
-    redraw();
-  }
-  opened = { component, properties: { ...properties, onClose } };
+  opened = { component, properties: { ...properties, onClose: closeDialog } };
+  redraw();
+}
+
+export function closeDialog() {
+  opened = null;
   redraw();
 }
 
@@ -48,18 +49,35 @@ export function Dialog({ title, closeLabel = "Close", button, onClose, children 
  * @property {string} text What will happen.
  * @property {string} label The text of the button that acts. It names the objects and their number.
  * @property {boolean} isFinal Whether the action cannot be undone.
- * @property {() => void} act
+ * @property {() => void} [act] Without it, the button is disabled.
  */
 
-/** @param {Question} question */
-export const confirmAction = (question) => openDialog(Confirmation, question);
+/**
+ * Asks before an action. If the action must first find its objects, `complete` does that while the dialog shows `question`, and
+ * returns the question about those objects.
+ * @param {Question} question
+ * @param {(signal: AbortSignal, report: (text: string) => void) => Promise<Question>} [complete]
+ */
+export const confirmAction = (question, complete) => openDialog(Confirmation, { question, complete });
 
-/** @param {Question & { onClose: () => void }} properties */
-function Confirmation({ title, text, label, isFinal, act, onClose }) {
+/** @param {{ question: Question, complete?: Parameters<typeof confirmAction>[1], onClose: () => void }} properties */
+function Confirmation({ question, complete, onClose }) {
+  const [{ title, text, label, isFinal, act }, setQuestion] = useState(question);
+  useEffect(() => {
+    const closing = new AbortController();
+    /** @param {string} progress */
+    const report = (progress) => setQuestion({ ...question, text: progress });
+    setQuestion(question);
+    complete?.(closing.signal, report).then(
+      (completed) => closing.signal.aborted || setQuestion(completed),
+      (error) => closing.signal.aborted || report(`Nothing was changed: ${error.message}`),
+    );
+    return () => closing.abort();
+  }, [question]);
   function onClick() {
     onClose();
-    act();
+    act?.();
   }
-  const button = element(isFinal ? "button.confirm.destructive" : "button.confirm.primary", { onClick }, label);
+  const button = element(isFinal ? "button.confirm.destructive" : "button.confirm.primary", { onClick, disabled: !act }, label);
   return element(Dialog, { title, closeLabel: "Go back", button, onClose }, element("p.question", {}, text));
 }

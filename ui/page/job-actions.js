@@ -1,7 +1,7 @@
 // The buttons that retry and cancel jobs, and pause queues.
 //
-// Each request says what the user saw: the log, and the state of the jobs or the number of dead letters. The member checks that as
-// it makes the change, so the page cannot act on a job that has moved on since the last refresh.
+// Each request says what the user saw: the log, the jobs and their state. The member checks that as it makes the
+// change, so the page cannot act on a job that has moved on since the last refresh.
 
 import { actionButton, canAct, offerCommand } from "./actions.js";
 import { cluster, read, write } from "./cluster.js";
@@ -16,6 +16,8 @@ const JOB_STATUS_LEVEL = 13;
 /** A job that was started by hand is watched for so many rounds. */
 const FOLLOW_ROUNDS = 60;
 const FOLLOW_MS = 500;
+/** The most jobs that a member lists, or changes, in one request. */
+const JOBS_PER_REQUEST = 1_000;
 const VERBS = {
   retry: { label: "Retry", done: "Retried", effect: "will run again, with all their attempts" },
   cancel: { label: "Cancel", done: "Cancelled", effect: "will never run. This cannot be undone" },
@@ -158,40 +160,87 @@ function describeProgress(index, { job, outcome }) {
  * @param {number} total
  */
 export function deadLetterButtons(target, indexes, total) {
-  const page = {
-    name: `the ${indexes.length} on this page`, size: indexes.length, indexes,
-    option: ["--if-state=dead"], selection: { "in_state.indexes": indexes, "in_state.state": "dead" },
-  };
-  const all = {
-    name: "all dead letters", size: total, indexes: [],
-    option: ["--all-dead", `--if-at-most=${total}`], selection: { all_dead_if_at_most: total },
-  };
+  const page = { name: `the ${indexes.length} on this page`, size: indexes.length, indexes, options: ["--if-state=dead"] };
+  const all = { name: "all dead letters", size: total, options: ["--all-dead", `--if-at-most=${total}`] };
   const verbs = /** @type {Verb[]} */ (Object.keys(VERBS));
   return element("div.buttons.bulk", {}, [page, all].map((jobs) => verbs.map((verb) => bulkButton(verb, target, jobs))));
 }
 
 /**
+ * Without `indexes`, the button is for all dead letters. They are listed before the user confirms, so that the action cannot reach a
+ * job which dies while the dialog is open, or one of another queue with the same name.
  * @param {Verb} verb
  * @param {Target} target
- * @param {{ name: string, size: number, indexes: number[], option: string[], selection: object }} jobs
+ * @param {{ name: string, size: number, indexes?: number[], options: string[] }} jobs
  */
-function bulkButton(verb, target, { name, size, indexes, option, selection }) {
-  const { label, done, effect } = VERBS[verb];
-  const [subject, title, letters] = [subjectOf(target, "dead"), `${label} ${name}`, plural(size, "dead letter")];
-  async function send() {
-    const changed = await changeJobs(verb, target, selection);
-    if (changed === size) return { text: `${done} ${letters}.`, tone: "good" };
-    return { text: `${done} ${count(changed)} of ${letters}. The others were no longer dead.`, tone: "warning" };
+function bulkButton(verb, target, { name, size, indexes, options }) {
+  const { label, effect } = VERBS[verb];
+  const [subject, title] = [subjectOf(target, "dead"), `${label} ${name}`];
+  /** @param {number} number */
+  function describe(number) {
+    const letters = plural(number, "dead letter");
+    return {
+      title,
+      text: `${letters} of the queue "${printable(target.queue)}" ${effect}.${indexes ? ` Jobs: ${indexes.join(", ")}.` : ""}`,
+      label: verb === "cancel" ? `Discard ${letters}` : `Retry ${letters}`,
+      isFinal: verb === "cancel",
+    };
   }
-  const question = {
-    title,
-    text: `${letters} of the queue "${printable(target.queue)}" ${effect}.${indexes.length ? ` Jobs: ${indexes.join(", ")}.` : ""}`,
-    label: verb === "cancel" ? `Discard ${letters}` : `Retry ${letters}`,
-    isFinal: verb === "cancel",
-    act: () => perform(subject, `${label} ${letters}`, send),
-  };
-  const act = canAct() ? () => confirmAction(question) : () => offerQueueCommand(title, target, [verb, ...option], indexes);
+  /** @param {number[]} jobs */
+  function questionAbout(jobs) {
+    const action = `${label} ${plural(jobs.length, "dead letter")}`;
+    const change = () => perform(subject, action, (report) => changeDeadLetters(verb, target, jobs, report));
+    return { ...describe(jobs.length), act: jobs.length ? change : undefined };
+  }
+  function ask() {
+    if (indexes) return confirmAction(questionAbout(indexes));
+    confirmAction(describe(size), async (signal, report) => questionAbout(await listDeadLetters(target, signal, report)));
+  }
+  const act = canAct() ? ask : () => offerQueueCommand(title, target, [verb, ...options], indexes);
   return actionButton({ subject, title, meaning: verb, text: `${title}…`, kind: verb === "cancel" ? "danger" : "", act });
+}
+
+/**
+ * @param {Target} target
+ * @param {AbortSignal} signal
+ * @param {(text: string) => void} report
+ */
+async function listDeadLetters({ queue }, signal, report) {
+  /** @type {number[]} */
+  const indexes = [];
+  for (let after = 0; ;) {
+    const { jobs, next } = await read(`${queuePath(queue)}/jobs`, { state: "dead", after, limit: JOBS_PER_REQUEST }, signal);
+    for (const job of jobs) indexes.push(job.entry.index);
+    if (!next) return indexes;
+    after = next;
+    report(`Listing the dead letters: ${count(indexes.length)} so far…`);
+  }
+}
+
+/**
+ * Changes those of the jobs that are still dead letters.
+ * @param {Verb} verb
+ * @param {Target} target
+ * @param {number[]} indexes
+ * @param {(text: string) => void} report
+ * @returns {Promise<Report>}
+ */
+async function changeDeadLetters(verb, { logId, queue }, indexes, report) {
+  const [{ done }, letters] = [VERBS[verb], plural(indexes.length, "dead letter")];
+  let changed = 0;
+  const progress = () => `${done} ${count(changed)} of ${letters}`;
+  for (let start = 0; start < indexes.length; start += JOBS_PER_REQUEST) {
+    const body = { in_state: { indexes: indexes.slice(start, start + JOBS_PER_REQUEST), state: "dead" } };
+    try {
+      changed += (await write(logId, `${queuePath(queue)}/${verb}`, {}, body)).count;
+    } catch (error) {
+      if (start === 0) throw error;
+      return { text: `${progress()}, and then a request failed: ${/** @type {Error} */ (error).message}`, tone: "bad" };
+    }
+    report(`${progress()}…`);
+  }
+  if (changed === indexes.length) return { text: `${done} ${letters}.`, tone: "good" };
+  return { text: `${progress()}. The others were no longer dead.`, tone: "warning" };
 }
 
 /**

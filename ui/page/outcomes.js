@@ -55,14 +55,15 @@ export const describeFailure = (error) =>
  * Runs an action, unless one on the same subject is running or has just ended.
  * @param {string} subject
  * @param {string} title Such as "Cancel job 5".
- * @param {() => Promise<Report & { follow?: (update: (next: Report) => boolean) => unknown }>} action Its result may go on reporting.
+ * @param {(progress: (text: string) => void) => Promise<Report & { follow?: (update: (next: Report) => boolean) => unknown }>} action
+ *   It may report its progress, and its result may go on reporting.
  */
 export async function perform(subject, title, action) {
   if (isBusy(subject)) return;
   busySubjects.add(subject);
-  announce(subject, { text: `${title}…`, tone: "", isRunning: true });
+  const showProgress = announce(subject, { text: `${title}…`, tone: "", isRunning: true });
   try {
-    const { follow, ...report } = await action();
+    const { follow, ...report } = await action((text) => showProgress({ text, tone: "", isRunning: true }));
     const update = announce(subject, report);
     follow?.(update);
   } catch (error) {

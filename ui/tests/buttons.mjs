@@ -86,7 +86,7 @@ async function prepareButtons(dev) {
 
 async function fillAppendForm(page) {
   await click(page, "Append…", "button");
-  await page.getByLabel("Type", { exact: true }).fill("by-hand");
+  await page.locator("dialog").getByLabel("Type", { exact: true }).fill("by-hand");
 }
 
 const appendedByHand = async (dev) => (await dev.call("GET", "/v1/entries?types=by-hand")).entries.length;
@@ -219,13 +219,16 @@ test("a button under the pointer, or with the focus, stays with its job while th
 test("a confirmation has its focus on the safe button, and reaches only the dead letters that it has named", async (t) => {
   const { dev, page, visit } = await start(t, 1);
   const jobs = await addDeadLetters(dev, "mail", 5);
-  await visit("/queues?name=mail&state=dead");
+  await visit("/queues?name=mail");
+  await page.locator(".states a", { hasText: "dead" }).click();
   await click(page, "Cancel all dead letters", "button");
   await expectText(page, ":focus", "Go back");
+  await button(page, "Discard 5 dead letters").click({ trial: true });
   await screenshot(page, "confirmation");
+  await page.goBack();
+  await page.locator("dialog").waitFor({ state: "detached" });
   await addDeadLetters(dev, "mail", 1);
-  await click(page, "Discard 5 dead letters", "button");
-  await expectOutcome(page, /Nothing was changed: the queue has 6 dead letters, more than 5/);
+  await visit("/queues?name=mail&state=dead");
 
   await click(page, "Cancel the 6 on this page", "button");
   await dev.call("POST", "/v1/queues/mail/retry", { indexes: jobs });
@@ -242,6 +245,47 @@ test("a confirmation has its focus on the safe button, and reaches only the dead
   await expectOutcome(page, /is no longer available, so nothing was changed/);
   assert.equal((await queueOf(dev)).leased, 5);
   await expectText(page, ".old", /This was read at .* UTC.*may be old/);
+});
+
+test("an action on all dead letters spares those that die while its confirmation is open", async (t) => {
+  const { dev, page, visit } = await start(t, 1);
+  const deadLetters = async () => (await dev.call("GET", "/v1/queues/mail/jobs?state=dead")).jobs.map((job) => job.entry.index);
+  async function confirmAfter(change, size) {
+    await visit("/queues?name=mail&state=dead");
+    await click(page, "Cancel all dead letters", "button");
+    const discard = button(page, `Discard ${size} dead letters`);
+    await discard.click({ trial: true });
+    const unseen = await change();
+    await discard.click();
+    return unseen;
+  }
+  // As many die as leave, so the number stays the same.
+  const jobs = await addDeadLetters(dev, "mail", 5);
+  const later = await confirmAfter(async () => {
+    await dev.call("POST", "/v1/queues/mail/cancel", { indexes: jobs.slice(0, 3) });
+    return addDeadLetters(dev, "mail", 3);
+  }, 5);
+  await expectOutcome(page, /Cancelled 2 of 5 dead letters/);
+  assert.deepEqual(await deadLetters(), later);
+
+  const ofNewQueue = await confirmAfter(async () => {
+    await dev.call("DELETE", "/v1/queues/mail");
+    await dev.call("PUT", "/v1/queues/mail?types=other");
+    await dev.append(Array(2).fill({ type: "other", text: "" }));
+    return settleJobs(dev, "mail", 2, "dead-letter?error=other");
+  }, 3);
+  await expectOutcome(page, /Cancelled 0 of 3 dead letters/);
+  assert.deepEqual([ofNewQueue.length, await deadLetters()], [2, ofNewQueue]);
+});
+
+test("the second click on a dialog's button does not reach the row below it", async (t) => {
+  const { page, visit } = await start(t, 1);
+  await visit("/entries");
+  await page.locator("main tbody tr").nth(15).waitFor();
+  await fillAppendForm(page);
+  await doubleClick(page, button(page, "Append"));
+  await expectOutcome(page, /Appended entry/);
+  assert.equal(new URL(page.url()).search, "");
 });
 
 test("a log that cannot check the state yet is changed only after a warning", async (t) => {
