@@ -153,6 +153,11 @@ test("without a quorum each button shows its progress and its error, which goes 
   await screenshot(pages[0], "no-quorum");
   for (const tab of pages.splice(1)) await tab.close();
   await visit("/");
+  // The faults of a dev cluster need no quorum.
+  for (const [fault, outcome] of [["Cut off", /Cut off dev-0\./], ["Heal", /Healed/], ["Pause", /Paused/], ["Resume", /Resumed/]]) {
+    await click(page, `${fault} dev-0`, "button");
+    await expectOutcome(page, outcome);
+  }
   for (const member of [1, 2]) await click(page, `Start dev-${member}`, "button");
   await expectText(pages[0], "#health", "Healthy");
   await pages[0].locator(".outcome").waitFor({ state: "detached" });
