@@ -199,7 +199,13 @@ async fn member_with_two_runs(arguments: &[&str]) -> (Cluster, Log) {
             .await;
     cluster.form().await;
     let log = Log::of(&cluster.members[0]);
-    log.append(TWO_RUNS).await;
+    // A run ends with the page that fills its memtable. If the index catches up at each of these points, the runs have the same
+    // ranges as they have after a rebuild.
+    for first in TWO_RUNS.step_by(MEMTABLE as usize) {
+        log.append(first..=(first + MEMTABLE - 1).min(*TWO_RUNS.end())).await;
+        let lag = || cluster.members[0].metric("synod_index_lag_entries");
+        until("the index catches up", || async { (lag() == 0).then_some(()).ok_or(()) }).await;
+    }
     wait_for_runs(&cluster.members[0], 2).await;
     (cluster, log)
 }
