@@ -586,7 +586,7 @@ test("kubectl synod ui --allow-actions settles dead letters in bulk, as its user
   await settle("Retry the 20 on this page", [25, 55, 20]);
   await settle("Retry all dead letters", [0, 80, 20]);
   await fail(30);
-  await settle("Cancel all dead letters", [0, 50, 20]);
+  await settle("Cancel all dead letters", [0, 50, 50]);
   const audited = () => dev.log().split("\n").filter((line) => line.includes("claimed:alice@example.com"));
   await until(audited, (lines) => lines.map((line) => /Queues\.(\w+)/.exec(line)[1]).join() === "CancelJobs,RetryJobs,RetryJobs,CancelJobs");
 
