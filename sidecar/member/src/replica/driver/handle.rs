@@ -335,7 +335,7 @@ impl Handle {
     }
 
     /// Returns a linearizable read point for a client. Unlike the member's own tasks, a client does not wait for a full disk to
-    /// get space: it is told the cause at once, and can retry or go to another member.
+    /// get space: it gets the cause at once, and can retry or go to another member.
     ///
     /// # Errors
     /// See [`RequestError`].
