@@ -24,6 +24,7 @@ type options struct {
 	synod, programs, postgres, dir, report, output string
 	streams, failovers, minutes                    int
 	turn                                           time.Duration
+	isAlone                                        bool
 }
 
 func main() {
@@ -76,6 +77,7 @@ func parseOptions(command string, arguments []string) (*options, []string, error
 	flags.IntVar(&parsed.failovers, "failovers", 7, "the `number` of failovers for each kind of fault")
 	flags.IntVar(&parsed.minutes, "minutes", 60, "the `length` of a soak")
 	flags.DurationVar(&parsed.turn, "turn", 20*time.Second, "the measured `time` of each system in each row")
+	flags.BoolVar(&parsed.isAlone, "alone", false, "measure only Synod, for example to profile it")
 	flags.Usage = func() {
 		fmt.Fprintf(flags.Output(), "Usage: make bench NAME=%s ARGS='[OPTION...] [ROW...]'\n\n"+
 			"NAME=results measures every row, or those that you name:\n  %s\n\nOptions:\n", command, strings.Join(rowNames(), "\n  "))
@@ -134,6 +136,11 @@ func measureSelected(selected []string, options *options) error {
 	var failures error
 	for _, planned := range plan {
 		planned.rows = slices.DeleteFunc(slices.Clone(planned.rows), func(r row) bool { return !isSelected(planned.name(r)) })
+		if options.isAlone {
+			for at := range planned.rows {
+				planned.rows[at].peers = nil
+			}
+		}
 		if len(planned.rows) > 0 {
 			failures = errors.Join(failures, measurePart(planned, options, results))
 		}
@@ -141,7 +148,7 @@ func measureSelected(selected []string, options *options) error {
 	if isSelected(failoverName) {
 		failures = errors.Join(failures, measureFailovers(options, results))
 	}
-	results.IsComplete = len(selected) == 0 && failures == nil
+	results.IsComplete = len(selected) == 0 && !options.isAlone && failures == nil
 	if options.output == "json" {
 		err = json.NewEncoder(os.Stdout).Encode(results)
 	} else {

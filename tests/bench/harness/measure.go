@@ -103,6 +103,10 @@ func (c *cluster) runTurn(workload row, clientLimit int, duration time.Duration)
 	if err := errors.Join(beforeErr, runErr, afterErr); err != nil {
 		return measurement{}, err
 	}
+	// A server that synced in another way, or not at all, would escape the delay.
+	if synced := after.syncedServers(before); c.profile.Delay > 0 && workload.work != turn.Load && synced <= nodes/2 {
+		return measurement{}, fmt.Errorf("only %d servers have made a sync that could be delayed", synced)
+	}
 	figures, operations := summarize(results)
 	microseconds := func(seconds float64) float64 { return seconds * 1e6 / operations }
 	figures.Leader = microseconds(after.servers[order[0]] - before.servers[order[0]])

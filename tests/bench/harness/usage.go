@@ -1,8 +1,10 @@
 package main
 
 import (
+	"encoding/binary"
 	"errors"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"syscall"
 
@@ -18,6 +20,8 @@ type usage struct {
 	pods    float64
 	// foreign is the time of everything that the benchmark has not started.
 	foreign float64
+	// delayedSyncs has the count of each server; it is empty if the profile has no delay.
+	delayedSyncs []uint64
 }
 
 func (u usage) serversCPU() float64 { return u.servers[0] + u.servers[1] + u.servers[2] }
@@ -34,6 +38,9 @@ func (c *cluster) usage() (usage, error) {
 	}
 	total := machine.CPUTotal
 	reading := usage{foreign: total.User + total.Nice + total.System + total.IRQ + total.SoftIRQ + total.Steal}
+	if reading.delayedSyncs, err = c.delayedSyncs(); err != nil {
+		return usage{}, err
+	}
 	for _, process := range processes {
 		stat, err := process.Stat()
 		if err != nil {
@@ -54,6 +61,31 @@ func (c *cluster) usage() (usage, error) {
 		}
 	}
 	return reading, nil
+}
+
+// delayedSyncs reads the counts that slow-sync keeps.
+func (c *cluster) delayedSyncs() (counts []uint64, err error) {
+	files, _ := filepath.Glob(filepath.Join(c.dir, "syncs-*")) // The pattern is valid.
+	for _, file := range files {
+		content, readErr := os.ReadFile(file)
+		var count uint64
+		_, decodeErr := binary.Decode(content, binary.LittleEndian, &count)
+		if err := errors.Join(readErr, decodeErr); err != nil {
+			return nil, err
+		}
+		counts = append(counts, count)
+	}
+	return counts, nil
+}
+
+// syncedServers returns how many servers have had a sync delayed since an earlier reading.
+func (u usage) syncedServers(earlier usage) (servers int) {
+	for at, count := range earlier.delayedSyncs {
+		if u.delayedSyncs[at] > count {
+			servers++
+		}
+	}
+	return servers
 }
 
 // footprint has the largest value of each resource among a cluster's servers.
