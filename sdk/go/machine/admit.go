@@ -2,6 +2,7 @@ package machine
 
 import (
 	"bytes"
+	"context"
 	"slices"
 
 	"synod.dev/sdk/go/synod"
@@ -14,7 +15,8 @@ import (
 func (r *Replica[R]) submitAfterAdmission(proposal *proposal, command []byte, options []synod.AppendOption, isOrdered bool) {
 	// The caller of Submit may reuse both when it returns.
 	command, options = bytes.Clone(command), slices.Clone(options)
-	proposal.admitted = make(chan struct{})
+	ctx, cancel := context.WithDeadline(proposal.ctx, proposal.deadline)
+	proposal.admitted, proposal.cancelAdmitted = make(chan struct{}), cancel
 	previous := r.proposals.lastInLine
 	var place chan struct{}
 	if isOrdered {
@@ -22,8 +24,8 @@ func (r *Replica[R]) submitAfterAdmission(proposal *proposal, command []byte, op
 		r.proposals.lastInLine = place
 	}
 	go func() {
-		if proposal.refusal = r.admit(proposal, previous, options); proposal.refusal == nil {
-			proposal.append = r.client.Submit(proposal.ctx, []synod.NewEntry{{Payload: command}}, options...)
+		if proposal.refusal = r.admit(ctx, previous, options); proposal.refusal == nil {
+			proposal.append = r.client.Submit(ctx, []synod.NewEntry{{Payload: command}}, options...)
 		}
 		close(proposal.admitted)
 		if isOrdered {
@@ -33,11 +35,11 @@ func (r *Replica[R]) submitAfterAdmission(proposal *proposal, command []byte, op
 }
 
 // admit waits for the proposal's turn, and then for the member's consent if that is still needed.
-func (r *Replica[R]) admit(proposal *proposal, previous <-chan struct{}, options []synod.AppendOption) error {
+func (r *Replica[R]) admit(ctx context.Context, previous <-chan struct{}, options []synod.AppendOption) error {
 	if previous != nil {
 		select {
 		case <-previous:
-		case <-proposal.ctx.Done():
+		case <-ctx.Done():
 			// The client rejects an append whose context has ended, so this one cannot overtake the line.
 			return nil
 		}
@@ -45,7 +47,7 @@ func (r *Replica[R]) admit(proposal *proposal, previous <-chan struct{}, options
 	if !r.status.needsAdmission.Load() {
 		return nil
 	}
-	return r.link.Admit(proposal.ctx, options)
+	return r.link.Admit(ctx, options)
 }
 
 // leaveLine lets the next proposal continue. A proposal that has given up early keeps its place until its turn.

@@ -7,6 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"synod.dev/sdk/go/synod"
 )
@@ -64,11 +66,16 @@ func (p *Pending[R]) Index() uint64 {
 
 // proposal is a command whose result is awaited.
 type proposal struct {
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	// admitted is nil if the append was submitted at once. Otherwise append and refusal are set when it is closed.
-	admitted chan struct{}
-	append   *synod.Pending
+	// ctx is the caller's. A derived context would cost a third of the proposal, so the deadline is separate.
+	ctx      context.Context
+	deadline time.Time
+	// isCancelled is set by [Replica.Close].
+	isCancelled atomic.Bool
+	// admitted is nil if the append was submitted at once. Otherwise append and refusal are set when it is closed, and
+	// cancelAdmitted ends both the admission and the append.
+	admitted       chan struct{}
+	cancelAdmitted context.CancelFunc
+	append         *synod.Pending
 	// refusal is set instead of append if the command was not admitted.
 	refusal error
 	index   uint64
@@ -104,12 +111,11 @@ func (r *Replica[R]) propose(ctx context.Context, command []byte, options []syno
 	// Under the lock, a proposal is either rejected or seen by cancelProposals.
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	ctx, release, err := r.bounded(ctx)
+	deadline, err := r.deadline(ctx)
 	if err != nil {
 		return &proposal{err: err}
 	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	proposal := &proposal{ctx: ctx, cancel: func(cause error) { cancel(cause); release() }, after: r.applied}
+	proposal := &proposal{ctx: ctx, deadline: deadline, after: r.applied}
 	if r.status.needsAdmission.Load() || r.proposals.lastInLine != nil {
 		r.submitAfterAdmission(proposal, command, options, isOrdered)
 	} else {
@@ -125,7 +131,12 @@ func (r *Replica[R]) cancelProposals() {
 	open := slices.Clone(r.proposals.open)
 	r.mu.Unlock()
 	for _, proposal := range open {
-		proposal.cancel(errClosed)
+		proposal.isCancelled.Store(proposal.ctx.Err() == nil)
+		if proposal.admitted != nil {
+			proposal.cancelAdmitted()
+		} else {
+			r.link.Cancel(proposal.append)
+		}
 	}
 	for _, proposal := range open {
 		if proposal.awaitAdmission() == nil {
@@ -137,7 +148,7 @@ func (r *Replica[R]) cancelProposals() {
 // appendError replaces the cancellation by [Replica.Close] with its reason, and keeps the outcome.
 func (p *proposal) appendError(err error) error {
 	failure, ok := errors.AsType[*synod.Error](err)
-	if !ok || !errors.Is(err, context.Canceled) || context.Cause(p.ctx) != errClosed {
+	if !ok || !errors.Is(err, context.Canceled) || !p.isCancelled.Load() {
 		return err
 	}
 	cancelled := closed("replica")
@@ -151,7 +162,9 @@ func (r *Replica[R]) result(proposal *proposal) (R, error) {
 	if proposal.err != nil {
 		return none, proposal.err
 	}
-	defer proposal.cancel(nil)
+	if proposal.admitted != nil {
+		defer proposal.cancelAdmitted()
+	}
 	defer r.close(proposal)
 	if err := proposal.awaitAdmission(); err != nil {
 		return none, proposal.appendError(err)
@@ -162,7 +175,7 @@ func (r *Replica[R]) result(proposal *proposal) (R, error) {
 	}
 	proposal.index = appended.FirstIndex
 	for {
-		if err := r.wait(proposal.ctx, proposal.index); err != nil {
+		if err := r.wait(proposal.ctx, proposal.deadline, proposal.index); err != nil {
 			if failed, ok := errors.AsType[*EntryError](err); ok && failed.Index == proposal.index {
 				return none, err
 			}
@@ -200,7 +213,7 @@ func (r *Replica[R]) close(proposal *proposal) {
 // trim drops the results that are neither among the last nor can be an open proposal's.
 func (p *proposals[R]) trim() {
 	excess := max(len(p.results)-retainedResults, 0)
-	if len(p.open) > 0 {
+	if excess > 0 && len(p.open) > 0 {
 		needed, _ := p.search(p.open[0].after + 1)
 		excess = min(excess, needed)
 	}
@@ -210,6 +223,12 @@ func (p *proposals[R]) trim() {
 
 // search returns where the result of an entry is, or would be.
 func (p *proposals[R]) search(index uint64) (int, bool) {
+	// Without a query, the indexes are usually consecutive.
+	if len(p.results) > 0 {
+		if guess := index - p.results[0].index; guess < uint64(len(p.results)) && p.results[guess].index == index {
+			return int(guess), true
+		}
+	}
 	return slices.BinarySearchFunc(p.results, index, func(out outcome[R], index uint64) int { return cmp.Compare(out.index, index) })
 }
 

@@ -119,28 +119,25 @@ func (r *Replica[R]) Applied() uint64 {
 	return r.applied
 }
 
-// bounded returns the context of a call, which has a deadline, unless the replica has stopped.
-func (r *Replica[R]) bounded(ctx context.Context) (context.Context, context.CancelFunc, error) {
+// deadline returns that of a call which begins now, unless the replica has stopped.
+func (r *Replica[R]) deadline(ctx context.Context) (time.Time, error) {
 	if ctx == nil {
-		return nil, nil, invalid("ctx is nil")
-	}
-	if err := r.stopped(); err != nil {
-		return nil, nil, err
+		return time.Time{}, invalid("ctx is nil")
 	}
 	deadline, ok := ctx.Deadline()
 	if !ok {
 		deadline = time.Now().Add(r.client.Timeout())
 	}
-	ctx, cancel := context.WithDeadline(ctx, deadline)
-	return ctx, cancel, nil
+	return deadline, r.stopped()
 }
 
-// begin is like bounded, but the context also ends when the replica stops.
+// begin returns the context of a call, which has a deadline, and also ends when the replica stops.
 func (r *Replica[R]) begin(ctx context.Context) (context.Context, context.CancelFunc, error) {
-	ctx, cancel, err := r.bounded(ctx)
+	deadline, err := r.deadline(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
 	unlink := context.AfterFunc(r.ctx, cancel)
 	return ctx, func() { unlink(); cancel() }, nil
 }
@@ -170,9 +167,10 @@ func (r *Replica[R]) query(ctx context.Context, read func(), local bool) error {
 			return cmp.Or(r.stopped(), err)
 		}
 	}
+	deadline, _ := ctx.Deadline()
 	// The restore of an older checkpoint may take the state back between the wait and the lock.
 	for isRead := false; !isRead; {
-		if err := r.wait(ctx, index); err != nil {
+		if err := r.wait(ctx, deadline, index); err != nil {
 			return err
 		}
 		err := r.locked(ctx, shared, func() error {
@@ -190,15 +188,14 @@ func (r *Replica[R]) query(ctx context.Context, read func(), local bool) error {
 
 // Wait returns when the entry at index is applied here.
 func (r *Replica[R]) Wait(ctx context.Context, index uint64) error {
-	ctx, cancel, err := r.bounded(ctx)
+	deadline, err := r.deadline(ctx)
 	if err != nil {
 		return err
 	}
-	defer cancel()
-	return r.wait(ctx, index)
+	return r.wait(ctx, deadline, index)
 }
 
-func (r *Replica[R]) wait(ctx context.Context, index uint64) error {
+func (r *Replica[R]) wait(ctx context.Context, deadline time.Time, index uint64) error {
 	r.mu.Lock()
 	if r.applied >= index {
 		r.mu.Unlock()
@@ -206,30 +203,33 @@ func (r *Replica[R]) wait(ctx context.Context, index uint64) error {
 	}
 	reached := r.waiters.add(index)
 	r.mu.Unlock()
+	timer := time.NewTimer(time.Until(deadline))
+	defer timer.Stop()
 	select {
 	case <-reached:
 		return nil
+	case <-timer.C:
 	case <-ctx.Done():
 	case <-r.ctx.Done():
 	}
-	return r.interrupted(ctx, fmt.Sprintf("entry %d is not applied here yet", index))
+	return r.interrupted(cmp.Or(ctx.Err(), context.DeadlineExceeded), fmt.Sprintf("entry %d is not applied here yet", index))
 }
 
-// interrupted is the error of a wait whose context has ended, or whose replica has stopped.
-func (r *Replica[R]) interrupted(ctx context.Context, what string) error {
+// interrupted is the error of a wait whose context has ended for this cause, or whose replica has stopped.
+func (r *Replica[R]) interrupted(cause error, what string) error {
 	if err := r.stopped(); err != nil {
 		return err
 	}
-	if ctx.Err() == context.DeadlineExceeded {
+	if cause == context.DeadlineExceeded {
 		return &synod.Error{Reason: synod.ErrDeadline, Message: what}
 	}
-	return fmt.Errorf("machine: %s: %w", what, ctx.Err())
+	return fmt.Errorf("machine: %s: %w", what, cause)
 }
 
 // locked gives use access to the machine, unless the replica has stopped.
 func (r *Replica[R]) locked(ctx context.Context, weight int64, use func() error) error {
 	if r.state.Acquire(ctx, weight) != nil {
-		return r.interrupted(ctx, "the machine is busy")
+		return r.interrupted(ctx.Err(), "the machine is busy")
 	}
 	defer r.state.Release(weight)
 	if err := r.stopped(); err != nil {

@@ -50,7 +50,7 @@ func (r *Replica[R]) WaitUntilCurrent(ctx context.Context) error {
 		case <-changed:
 		case <-r.ctx.Done():
 		case <-ctx.Done():
-			return r.interrupted(ctx, fmt.Sprintf("the replica is not current, but %s", status))
+			return r.interrupted(ctx.Err(), fmt.Sprintf("the replica is not current, but %s", status))
 		}
 	}
 }

@@ -194,7 +194,8 @@ func (c *Client) begin(ctx context.Context, entries []NewEntry, options []Append
 		pending.finish(Appended{}, err.with(ErrNotAppended))
 		return pending, nil
 	}
-	pending.deadline = beforeEnd(c.deadline(ctx))
+	pending.expiry = c.deadline(ctx)
+	pending.deadline = beforeEnd(pending.expiry)
 	for _, job := range set.jobs {
 		job.acks.add(pending)
 	}
@@ -216,8 +217,10 @@ type Pending struct {
 	cancel   context.CancelFunc
 	// deadline is when the member should respond. No attempt is sent later.
 	deadline time.Time
-	// expiry is when the client's timeout passes, if the context has no deadline. The appender's lock guards it.
+	// expiry is the context's deadline, or else when the client's timeout passes.
 	expiry time.Time
+	// interrupt ends the retries of an append with a key; nil for other appends.
+	interrupt context.CancelFunc
 	// sequence is its number in the session, 0 while it has none. The appender's lock guards it.
 	sequence uint64
 	// isRetrieved: Wait has returned the outcome.

@@ -126,8 +126,9 @@ func (a *appender) push(ctx context.Context, job job) (task func()) {
 	a.appends.Add(1)
 	if job.request.hasKey {
 		caller.cancel = a.appends.Done
+		ctx, cancel := context.WithDeadline(ctx, caller.expiry)
+		caller.interrupt = cancel
 		return func() {
-			ctx, cancel := caller.client.bounded(ctx)
 			defer cancel()
 			caller.finish(a.byKey(ctx, job))
 		}
@@ -152,12 +153,7 @@ func (a *appender) watch(ctx context.Context, caller *Pending) {
 	}
 	stop := func() bool { return false }
 	if ctx.Done() != nil {
-		stop = context.AfterFunc(ctx, func() {
-			a.mu.Lock()
-			defer a.mu.Unlock()
-			a.ordered.giveUp(caller, ctx.Err())
-			a.signal()
-		})
+		stop = context.AfterFunc(ctx, func() { a.giveUp(caller, ctx.Err()) })
 	}
 	// Only ordered finishes this append, so the lock is held.
 	caller.cancel = func() {
@@ -166,6 +162,14 @@ func (a *appender) watch(ctx context.Context, caller *Pending) {
 		}
 		a.appends.Done()
 	}
+}
+
+// giveUp fails an append without a key, unless it has ended.
+func (a *appender) giveUp(caller *Pending, cause error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.ordered.giveUp(caller, cause)
+	a.signal()
 }
 
 // expire fails the appends whose timeouts have passed. The sender cannot do that, because flow control may block it.

@@ -148,3 +148,12 @@ func (l *ReplicaLink) Admit(ctx context.Context, options []AppendOption) error {
 	}
 	return nil
 }
+
+// Cancel ends an append as the cancellation of its context would. A proposal then needs no context of its own.
+func (l *ReplicaLink) Cancel(pending *Pending) {
+	if pending.interrupt != nil {
+		pending.interrupt()
+		return
+	}
+	l.client.appender.giveUp(pending, context.Canceled)
+}

@@ -19,7 +19,6 @@ type timeouts struct {
 
 // add starts the timeout of an append, and returns the argument for remove.
 func (t *timeouts) add(caller *Pending) *list.Element {
-	caller.expiry = time.Now().Add(caller.client.timeout)
 	if t.timer == nil {
 		t.timer = time.AfterFunc(caller.client.timeout, t.onExpiry)
 	}
