@@ -9,7 +9,9 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use synod_files::history::{Cache, Direction, FileReader, FileWriter, Import, WriteOptions};
 use synod_log::Index;
-use synod_log::history::{Content, HistoryFile, Layout, LocalCopy, Range, Source, Storage, StreamSummary};
+use synod_log::history::{
+    Content, FileFormat, HistoryFile, Layout, LocalCopy, Range, Source, Storage, StreamSummary,
+};
 use synod_log::query::TermHasher;
 use synod_log::value::LogEntry;
 use tempfile::TempDir;
@@ -112,10 +114,16 @@ impl Storage for Scratch {
     fn write(
         &self,
         range: Range,
+        format: FileFormat,
         hasher: TermHasher,
         entries: impl Iterator<Item = Step<(Index, LogEntry)>>,
     ) -> Step<(Content, Layout)> {
-        let mut writer = FileWriter::create(self.dir.path(), range, hasher, WriteOptions::default())?;
+        let mut writer = FileWriter::create(
+            self.dir.path(),
+            range,
+            hasher,
+            WriteOptions { format, ..Default::default() },
+        )?;
         for read in entries {
             let (index, logged) = read?;
             writer.push(index, &logged)?;

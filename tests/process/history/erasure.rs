@@ -3,6 +3,7 @@
 use super::*;
 use crate::streams::{claim_one, create_queue, with_key};
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::Path;
 use synod_client::QueueOptions;
 use synod_log::encoding::Reader;
@@ -12,6 +13,7 @@ pub(crate) const SECRET: &str = "Zq7secret";
 /// In an entry that must stay, so that a search which finds nothing at all fails.
 pub(crate) const CONTROL: &str = "Xv4control";
 const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
+const DICTIONARY_MAGIC: [u8; 4] = [0x37, 0xa4, 0x30, 0xec];
 
 /// The decompressed blocks of an archive's object.
 fn archive_content(bytes: Bytes) -> Option<Vec<u8>> {
@@ -33,15 +35,25 @@ fn history_content(bytes: &[u8], path: &str) -> Option<Vec<u8>> {
     Some(content.collect::<Option<Vec<_>>>()?.concat())
 }
 
-/// Whether the text is in the bytes, or in any zstd frame among them.
-pub(crate) fn contains(bytes: &[u8], text: &str) -> bool {
-    let in_frame = |at: usize| {
-        let length = zstd::zstd_safe::find_frame_compressed_size(&bytes[at..]).ok();
-        let content = length.and_then(|length| zstd::decode_all(&bytes[at..at + length]).ok());
-        content.is_some_and(|content| contains(&content, text))
+/// The content of each zstd frame among the bytes that can be read with this dictionary, which may be empty.
+fn frame_contents(bytes: &[u8], dictionary: &[u8]) -> Vec<Vec<u8>> {
+    let content_at = |at: usize| {
+        let frame = &bytes[at..][..zstd::zstd_safe::find_frame_compressed_size(&bytes[at..]).ok()?];
+        let mut content = Vec::new();
+        zstd::Decoder::with_dictionary(frame, dictionary).ok()?.read_to_end(&mut content).ok()?;
+        Some(content)
     };
+    memchr::memmem::find_iter(bytes, &ZSTD_MAGIC).filter_map(content_at).collect()
+}
+
+/// Whether the text is in the bytes, or in any zstd frame among them. A frame may need a dictionary that another frame has.
+pub(crate) fn contains(bytes: &[u8], text: &str) -> bool {
+    let is_in_any = |contents: &[Vec<u8>]| contents.iter().any(|content| contains(content, text));
+    let contents = frame_contents(bytes, &[]);
+    let mut dictionaries = contents.iter().filter(|content| content.starts_with(&DICTIONARY_MAGIC));
     memchr::memmem::find(bytes, text.as_bytes()).is_some()
-        || memchr::memmem::find_iter(bytes, &ZSTD_MAGIC).any(in_frame)
+        || is_in_any(&contents)
+        || dictionaries.any(|dictionary| is_in_any(&frame_contents(bytes, dictionary)))
 }
 
 /// The files below `path` that have the text. One that is removed meanwhile has nothing.
@@ -141,4 +153,49 @@ async fn erasure_reaches_evicted_files() {
     let (shared, _) = client.stream("order:1").load().await.unwrap();
     assert_eq!(Vec::from_iter(shared.iter().map(|entry| entry.redacted)), [false, true]);
     assert!(!files_with(&archive_dir(&cluster.members[0]), CONTROL).is_empty());
+}
+
+/// The dictionary of a file's divided blocks has fragments of its entries, and stays on the volume when those are evicted.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn erasure_reaches_divided_blocks_and_their_dictionary() {
+    const LATE_SECRET: &str = "Wm2latesecret";
+    let cluster = start(1, add_backup).await;
+    administer(&cluster, &["admin", "settings", "--seal-bytes=8000000"]).await;
+    set_retention(&cluster, json!({"deduplicationWindow": "0s"})).await;
+    let (member, client) = (&cluster.members[0], connect(&cluster.members[0]));
+    let payload = |note: &str| json!({"id": hex::encode(random_bytes(24)), "note": note, "currency": "EUR"});
+    let entry = |note: &str, tag: &str| NewEntry::new(payload(note).to_string()).tag(tag);
+    for round in 0..100 {
+        let orders = (0..80).map(|order| entry(CONTROL, &format!("order:{order}")));
+        let note = if round == 90 { LATE_SECRET } else { SECRET };
+        let entries = orders.flat_map(|order| [order, entry(note, "user:1")]).collect();
+        client.append_entries(entries, AppendOptions::default()).await.unwrap();
+    }
+    let (before, _) = client.stream("order:17").load().await.unwrap();
+    administer(&cluster, &["admin", "settings", "--seal-bytes=32768"]).await;
+    seal(&cluster).await;
+    let (folder, has_format_4) =
+        (member.data_dir.join("history"), || !files_with(&member.data_dir, "synodhs4").is_empty());
+    assert!(has_format_4() && !files_with(&folder, LATE_SECRET).is_empty());
+    tiering::enable(&cluster).await;
+    tiering::evict(&cluster).await;
+    until("only the dictionary has payloads", || async {
+        let found = [SECRET, LATE_SECRET].map(|text| !files_with(&folder, text).is_empty());
+        if found == [true, false] { Ok(()) } else { Err(found) }
+    })
+    .await;
+
+    client.stream("user:1").erase(None).await.unwrap();
+    administer(&cluster, &["admin", "purge", "--timeout=60s"]).await;
+    until("no file has a secret", || async {
+        let found = [SECRET, LATE_SECRET].map(|text| files_with(cluster.dir.path(), text));
+        if found.iter().all(BTreeSet::is_empty) { Ok(()) } else { Err(found) }
+    })
+    .await;
+    tiering::evict(&cluster).await;
+    assert!(has_format_4());
+    let options = ReadOptions { query: Some(client.stream("order:17").query()), ..ReadOptions::default() };
+    let after: Vec<_> = client.read(1, options).try_collect().await.unwrap();
+    assert_eq!((after.len(), after), (100, before));
 }

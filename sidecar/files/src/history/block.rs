@@ -1,13 +1,14 @@
 //! Blocks: the unit of compression, of checksums and of reads.
 //!
 //! ```text
-//!   block   a zstd frame | its xxh3-64, seeded with the block's offset (8)
+//!   block   a zstd frame, or several small ones | its xxh3-64, seeded with the block's offset (8)
 //! ```
 //! A file may have a seed of its own, which is combined with each offset. That of a history file is 0.
 
 use crate::history::cache::{BlockKey, Cache, OpenFile, Pool};
-use crate::history::decompress::{MAX_BYTES, decompress, with_content};
+use crate::history::decompress::{Dictionary, decompress};
 use crate::history::error::Error;
+use crate::history::frames::{DividedBlock, MAX_BYTES};
 use bytes::Bytes;
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
@@ -16,13 +17,14 @@ use std::sync::{Arc, OnceLock};
 use synod_log::encoding::{DecodeError, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 use zstd::bulk::Compressor;
+use zstd::dict::DecoderDictionary;
 
 /// Every member compresses every entry, so speed counts for more than size.
 pub(crate) const COMPRESSION_LEVEL: i32 = 1;
 /// Bytes between two calls of a [`WriteCheck`].
 const CHECK_BYTES: u64 = 256 << 10;
-/// The largest stored block that [`BlockReader::read_once`] takes, in bytes. A larger one costs too much to decompress twice.
-const SMALL_BYTES: usize = 4 << 10;
+/// Approximate memory of a dictionary: its content, and the tables that zstd derives from it.
+const DICTIONARY_MEMORY: usize = 36 << 10;
 
 /// Called before a writer's first block and then every 256 KiB. An error, such as a lack of space, ends the write.
 pub type WriteCheck = Arc<dyn Fn() -> io::Result<()> + Send + Sync>;
@@ -56,6 +58,17 @@ pub(crate) trait Block: Sized + Send + Sync + 'static {
     fn decode(bytes: Bytes) -> Result<Self, DecodeError>;
     /// Approximate memory, in bytes.
     fn memory(&self) -> usize;
+}
+
+impl Block for Dictionary {
+    fn decode(bytes: Bytes) -> Result<Dictionary, DecodeError> {
+        let prepared = DecoderDictionary::try_copy(&bytes);
+        prepared.map(Dictionary).map_err(|error| DecodeError::Malformed(error.to_string()))
+    }
+
+    fn memory(&self) -> usize {
+        DICTIONARY_MEMORY
+    }
 }
 
 /// Whether a block that is read enters the cache.
@@ -92,15 +105,20 @@ impl<W: Write> BlockWriter<W> {
     }
 
     pub(crate) fn append(&mut self, content: &[u8]) -> Result<Pointer, Error> {
-        self.try_append(content).map_err(|error| Error::io(&self.data_dir, error))
+        let compressed =
+            self.compressor.compress(content).map_err(|error| Error::io(&self.data_dir, error))?;
+        self.append_compressed(compressed)
     }
 
-    fn try_append(&mut self, content: &[u8]) -> io::Result<Pointer> {
+    pub(crate) fn append_compressed(&mut self, block: Vec<u8>) -> Result<Pointer, Error> {
+        self.try_append(block).map_err(|error| Error::io(&self.data_dir, error))
+    }
+
+    fn try_append(&mut self, mut block: Vec<u8>) -> io::Result<Pointer> {
         if self.offset >= self.next_check {
             (self.check)()?;
             self.next_check = self.offset + CHECK_BYTES;
         }
-        let mut block = self.compressor.compress(content)?;
         block.extend(checksum(&block, self.seed ^ self.offset));
         self.file.write_all(&block)?;
         let pointer = Pointer { offset: self.offset, length: block.len() as u64 };
@@ -128,6 +146,8 @@ pub(crate) struct BlockReader {
     cache: Cache,
     /// What remains after an eviction. Each read checks for that, because an eviction or a recall may replace the file at any time.
     pub(crate) tables: OnceLock<Pointer>,
+    /// Set if the file has divided blocks.
+    pub(crate) dictionary_block: OnceLock<Pointer>,
 }
 
 impl BlockReader {
@@ -142,6 +162,7 @@ impl BlockReader {
             seed,
             cache: cache.clone(),
             tables: OnceLock::new(),
+            dictionary_block: OnceLock::new(),
         })
     }
 
@@ -153,7 +174,7 @@ impl BlockReader {
         Error::Evicted { file: self.path.clone() }
     }
 
-    fn open(&self) -> Result<Arc<OpenFile>, Error> {
+    pub(crate) fn open(&self) -> Result<Arc<OpenFile>, Error> {
         self.cache.open(self.id, &self.path).map_err(|error| Error::of_read(&self.path, error))
     }
 
@@ -172,12 +193,11 @@ impl BlockReader {
         Ok((bytes.ok_or_else(|| self.damaged("its footer fails its checksum"))?, open.length))
     }
 
-    /// The file, and the block's offset in what remains of it.
-    fn locate(&self, pointer: Pointer) -> Result<(Arc<OpenFile>, u64), Error> {
-        let open = self.open()?;
+    /// The block's offset in what remains of the file.
+    fn offset_of(&self, open: &OpenFile, pointer: Pointer) -> Result<u64, Error> {
         let evicted =
             self.tables.get().filter(|tables| tables.length == open.length).map_or(0, |tables| tables.offset);
-        Ok((open, pointer.offset.checked_sub(evicted).ok_or_else(|| self.evicted())?))
+        pointer.offset.checked_sub(evicted).ok_or_else(|| self.evicted())
     }
 
     fn verify<'a>(&self, pointer: Pointer, stored: &'a [u8]) -> Result<&'a [u8], Error> {
@@ -187,28 +207,45 @@ impl BlockReader {
 
     pub(crate) fn read<T: Block>(&self, pointer: Pointer, access: Access) -> Result<Arc<T>, Error> {
         self.decode(pointer, access, || {
-            let (open, offset) = self.locate(pointer)?;
-            self.read_at(&open, Pointer { offset, ..pointer })
+            let open = self.open()?;
+            self.read_at(&open, Pointer { offset: self.offset_of(&open, pointer)?, ..pointer })
         })
     }
 
-    /// Passes the content of a small block of entries to `read`, unless it was requested recently. `None` if it should be
-    /// read through the cache.
-    pub(crate) fn read_once<T>(
+    /// Reads and verifies a block without the cache, and returns it as it is stored.
+    pub(crate) fn read_into<'a>(
         &self,
+        open: &OpenFile,
         pointer: Pointer,
-        read: impl FnOnce(Bytes) -> Result<T, DecodeError>,
-    ) -> Result<Option<T>, Error> {
-        let key = BlockKey { file: self.id, offset: pointer.offset };
-        if pointer.length > SMALL_BYTES as u64 || self.cache.admits(key) {
-            return Ok(None);
-        }
-        let (open, offset) = self.locate(pointer)?;
-        let stored = &mut [0; SMALL_BYTES][..pointer.length as usize];
-        open.file.read_exact_at(stored, offset).map_err(|error| Error::of_read(&self.path, error))?;
-        let decoded =
-            with_content(self.verify(pointer, stored)?, read).map_err(|error| self.damaged(error))?;
-        decoded.map(Some).map_err(|error| self.damaged(error))
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<&'a [u8], Error> {
+        buffer.resize(pointer.length.min(MAX_BYTES) as usize, 0);
+        let offset = self.offset_of(open, pointer)?;
+        open.file.read_exact_at(buffer, offset).map_err(|error| Error::of_read(&self.path, error))?;
+        self.verify(pointer, buffer)
+    }
+
+    /// Records a request for a block of entries, and returns whether it is cached or was requested recently.
+    pub(crate) fn note_request(&self, pointer: Pointer) -> bool {
+        self.cache.admits(BlockKey { file: self.id, offset: pointer.offset })
+    }
+
+    pub(crate) fn has_dictionary(&self) -> bool {
+        self.dictionary_block.get().is_some()
+    }
+
+    pub(crate) fn dictionary(&self) -> Result<Arc<Dictionary>, Error> {
+        let pointer = self.dictionary_block.get().ok_or_else(|| self.damaged("it lacks its dictionary"))?;
+        self.read(*pointer, Access::Lookup)
+    }
+
+    /// The content of a verified block.
+    fn decompress(&self, stored: &[u8], pool: Pool) -> Result<Vec<u8>, Error> {
+        let content = match (pool, DividedBlock::parse(stored)) {
+            (Pool::Entries, Some(divided)) => decompress(divided.frames, Some(&*self.dictionary()?)),
+            _ => decompress(stored, None),
+        };
+        content.map_err(|error| self.damaged(error))
     }
 
     /// Returns a block from the cache, or else from its `stored` bytes.
@@ -222,7 +259,7 @@ impl BlockReader {
         if let Some(block) = self.cache.get(T::POOL, key) {
             return Ok(block);
         }
-        let content = decompress(self.verify(pointer, &stored()?)?).map_err(|error| self.damaged(error))?;
+        let content = self.decompress(self.verify(pointer, &stored()?)?, T::POOL)?;
         let block = Arc::new(T::decode(content.into()).map_err(|error| self.damaged(error))?);
         if access == Access::Lookup {
             self.cache.insert(T::POOL, key, block.clone(), block.memory());

@@ -77,6 +77,17 @@ impl TableBuilder {
         lists + self.postings.bytes() + self.streams.bytes() + self.types.bytes()
     }
 
+    /// Moves what is to be spilled into a builder of its own. The names stay if they take at most `max_name_bytes`: most of them would
+    /// be in the next spill again, and each would be sorted, written and merged once for every spill.
+    pub(crate) fn take_spill(&mut self, max_name_bytes: usize) -> TableBuilder {
+        let mut spill = std::mem::take(self);
+        if spill.streams.bytes() + spill.types.bytes() <= max_name_bytes {
+            self.streams = std::mem::take(&mut spill.streams);
+            self.types = std::mem::take(&mut spill.types);
+        }
+        spill
+    }
+
     /// The records of each table, in order.
     pub(crate) fn records(&self) -> RecordSet<'_> {
         fn in_order<T: Record>(records: &[T]) -> Source<'_, T> {

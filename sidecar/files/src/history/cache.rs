@@ -13,8 +13,8 @@ const DEFAULT_BYTES: usize = 16 << 20;
 const OPEN_FILES: usize = 16;
 /// Approximate memory of a cached block beside its content.
 const OVERHEAD_BYTES: usize = 256;
-/// Requests that [`Cache::admits`] remembers: about as many small blocks as the cache holds.
-const RECENT_REQUESTS: usize = 2_039;
+/// Requests that [`Cache::admits`] remembers. With more, random loads would often meet a block twice by chance, and cache it in vain.
+const RECENT_REQUESTS: usize = 251;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct BlockKey {
@@ -92,8 +92,7 @@ impl Cache {
         self.0.lock().pools[pool as usize].blocks.get(&key)?.value.clone().downcast().ok()
     }
 
-    /// Records a request for a block of entries, and returns whether it is cached or was requested recently. Most blocks of
-    /// random loads would be evicted before their second use.
+    /// Records a request for a block of entries, and returns whether it is cached or was requested recently.
     pub(crate) fn admits(&self, key: BlockKey) -> bool {
         let mut state = self.0.lock();
         let position = (key.offset ^ key.file) as usize % RECENT_REQUESTS;

@@ -30,11 +30,14 @@ impl ColumnWriter {
         self.names.extend_from_slice(name);
     }
 
-    pub(crate) fn finish(self, w: &mut Writer) {
+    /// Writes the columns, and empties them for the next node.
+    pub(crate) fn finish(&mut self, w: &mut Writer) {
         let count = self.columns.iter().rposition(|column| !column.is_empty()).map_or(0, |last| last + 1);
         w.varint(count as u64);
         self.columns[..count].iter().for_each(|column| pack(column, w));
         w.short_bytes(&self.names);
+        self.columns.iter_mut().for_each(Vec::clear);
+        self.names.clear();
     }
 }
 

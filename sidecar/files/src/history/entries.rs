@@ -6,6 +6,7 @@
 //!   header   index and time as differences, the grant's number in this block (and at first its name), the distance to
 //!            the end of its append, two lengths
 //! ```
+//! The content of a [divided block](super::frames) is a sequence of such blocks.
 
 use crate::history::block::Block;
 use crate::history::cache::Pool;
@@ -24,6 +25,8 @@ const BLOCK_BYTES: usize = 32 << 10;
 /// tags, and this many bytes.
 const TAGGED_ENTRIES: usize = 32;
 const TAGGED_BLOCK_BYTES: usize = 4 << 10;
+/// A frame ends once its bodies have this many bytes. Smaller frames are read little faster, and take more space.
+const FRAME_BYTES: u32 = 1 << 10;
 /// Upper bound of a header, without the name of its grant.
 const HEADER_BYTES: usize = 32;
 
@@ -31,59 +34,111 @@ const HEADER_BYTES: usize = 32;
 #[derive(Default)]
 pub(crate) struct EntryBlockWriter {
     bodies: Vec<u8>,
-    headers: Writer,
+    headers: Vec<Header>,
     grants: Vec<Owner>,
-    count: usize,
     tagged: usize,
-    following: u16,
-    pub(crate) last: Index,
-    time: u64,
 }
 
 impl EntryBlockWriter {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.count == 0
+    /// The index of its last entry; `None` if it is empty.
+    pub(crate) fn last(&self) -> Option<Index> {
+        self.headers.last().map(|header| header.index)
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.headers.len()
     }
 
     pub(crate) fn has_room(&self, entry: &Entry) -> bool {
         if self.tagged >= TAGGED_ENTRIES && self.bodies.len() >= TAGGED_BLOCK_BYTES {
             return false;
         }
-        let headers = (self.count + 1) * HEADER_BYTES + (self.grants.len() + 1) * limits::GRANT_NAME_BYTES;
+        let headers =
+            (self.headers.len() + 1) * HEADER_BYTES + (self.grants.len() + 1) * limits::GRANT_NAME_BYTES;
         headers + self.bodies.len() + entry.encoded_fields().len() + entry.payload.len() <= BLOCK_BYTES
     }
 
     pub(crate) fn push(&mut self, index: Index, LogEntry { time, entry }: &LogEntry) {
-        let (w, time) = (&mut self.headers, time.map_or(0, |time| time.0 + 1));
-        w.varint(index.0 - self.last.0 - 1);
-        w.varint(time.wrapping_sub(self.time));
-        let known = self.grants.iter().position(|grant| *grant == entry.grant);
-        w.varint(known.unwrap_or(self.grants.len()) as u64);
-        if known.is_none() {
-            w.option(entry.grant.as_ref(), |w, name| w.short_bytes(name.as_bytes()));
+        let grant = self.grants.iter().position(|grant| *grant == entry.grant).unwrap_or(self.grants.len());
+        if grant == self.grants.len() {
             self.grants.push(entry.grant.clone());
         }
-        // Zero for an entry that is alone, and for each later entry of an append, so that it compresses to nothing.
-        w.varint((entry.following ^ self.following.saturating_sub(1)).into());
-        self.following = entry.following;
-        for part in [entry.encoded_fields(), &entry.payload] {
-            w.varint(part.len() as u64);
-            self.bodies.extend_from_slice(part);
-        }
+        let start = self.bodies.len();
+        self.bodies.extend_from_slice(entry.encoded_fields());
+        let payload = self.bodies.len();
+        self.bodies.extend_from_slice(&entry.payload);
+        self.headers.push(Header {
+            index,
+            time: time.map_or(0, |time| time.0 + 1),
+            grant,
+            following: entry.following,
+            offsets: [start, payload, self.bodies.len()].map(|offset| offset as u32),
+        });
         self.tagged += usize::from(entry.tags().next().is_some());
-        (self.count, self.last, self.time) = (self.count + 1, index, time);
     }
 
-    /// Returns the block, and begins the next.
-    pub(crate) fn take(&mut self) -> Bytes {
-        let EntryBlockWriter { mut bodies, headers, count, .. } = std::mem::take(self);
-        let mut w = Writer::with_capacity(bodies.len() + count * HEADER_BYTES);
-        w.varint(count as u64);
-        w.short_bytes(&bodies);
-        w.array(&headers.finish());
-        bodies.clear();
-        self.bodies = bodies;
+    /// Begins the next block.
+    pub(crate) fn clear(&mut self) {
+        self.bodies.clear();
+        self.headers.clear();
+        self.grants.clear();
+        self.tagged = 0;
+    }
+
+    /// The content of the block as a whole.
+    pub(crate) fn content(&self) -> Bytes {
+        self.encode(&self.headers)
+    }
+
+    /// Whether single entries are likely to be read from it, and it would have several frames.
+    pub(crate) fn is_worth_dividing(&self) -> bool {
+        2 * self.tagged >= self.headers.len() && frame_length(&self.headers) < self.headers.len()
+    }
+
+    /// The content of each frame into which it can be divided, with the index of the frame's last entry.
+    pub(crate) fn frames(&self) -> impl Iterator<Item = (Index, Bytes)> {
+        let mut rest = &self.headers[..];
+        std::iter::from_fn(move || {
+            let headers = rest.split_off(..frame_length(rest))?;
+            Some((headers.last()?.index, self.encode(headers)))
+        })
+    }
+
+    /// Encodes consecutive entries of this block.
+    fn encode(&self, headers: &[Header]) -> Bytes {
+        let start = headers.first().map_or(0, |header| header.offsets[0] as usize);
+        let end = headers.last().map_or(0, |header| header.offsets[2] as usize);
+        let mut w = Writer::with_capacity(end - start + headers.len() * HEADER_BYTES);
+        w.varint(headers.len() as u64);
+        w.short_bytes(&self.bodies[start..end]);
+        let (mut previous, mut named_grants) = (&Header::default(), Vec::new());
+        for header in headers {
+            w.varint(header.index.0 - previous.index.0 - 1);
+            w.varint(header.time.wrapping_sub(previous.time));
+            let known = named_grants.iter().position(|grant| *grant == header.grant);
+            w.varint(known.unwrap_or(named_grants.len()) as u64);
+            if known.is_none() {
+                w.option(self.grants[header.grant].as_ref(), |w, name| w.short_bytes(name.as_bytes()));
+                named_grants.push(header.grant);
+            }
+            // Zero for an entry that is alone, and for each later entry of an append, so that it compresses to nothing.
+            w.varint((header.following ^ previous.following.saturating_sub(1)).into());
+            let [fields, payload, end] = header.offsets;
+            w.varint((payload - fields).into());
+            w.varint((end - payload).into());
+            previous = header;
+        }
         w.finish()
+    }
+}
+
+/// How many of these entries go into the first frame. A short rest joins it, because a frame of its own would compress badly.
+fn frame_length(headers: &[Header]) -> usize {
+    let (Some(first), Some(last)) = (headers.first(), headers.last()) else { return 0 };
+    let length = 1 + headers.partition_point(|header| header.offsets[2] - first.offsets[0] < FRAME_BYTES);
+    match headers.get(length) {
+        Some(next) if last.offsets[2] - next.offsets[0] >= FRAME_BYTES / 2 => length,
+        _ => headers.len(),
     }
 }
 
@@ -125,8 +180,7 @@ struct HeaderReader {
 }
 
 impl HeaderReader {
-    fn new(block: Bytes) -> Result<HeaderReader, DecodeError> {
-        let mut r = Reader::new(block);
+    fn new(mut r: Reader) -> Result<HeaderReader, DecodeError> {
         let remaining = r.short_length("entries", BLOCK_BYTES / HEADER_BYTES, 5)?;
         let bodies = r.short_bytes("bodies", u32::MAX as usize)?;
         Ok(HeaderReader { r, remaining, bodies, grants: Vec::new(), last: Header::default() })
@@ -160,9 +214,9 @@ impl HeaderReader {
     }
 }
 
-/// Copies one entry out of a block, without a table of its headers.
+/// Copies one entry out of a frame or an undivided block, without a table of its headers.
 pub(crate) fn find_entry(block: Bytes, index: Index) -> Result<Option<LogEntry>, DecodeError> {
-    let mut headers = HeaderReader::new(block)?;
+    let mut headers = HeaderReader::new(Reader::new(block))?;
     while let Some(header) = headers.read()? {
         if header.index == index {
             return header.entry(&headers.bodies, &headers.grants, copy).map(Some);
@@ -177,8 +231,14 @@ fn copy(bodies: &Bytes, range: Range<usize>) -> Bytes {
 
 /// A block whose headers are decoded.
 pub(crate) struct EntryBlock {
+    /// Each with the number of its frame.
+    headers: Vec<(Header, u8)>,
+    /// One, unless the block is divided.
+    frames: Vec<Frame>,
+}
+
+struct Frame {
     bodies: Bytes,
-    headers: Vec<Header>,
     grants: Vec<Owner>,
 }
 
@@ -186,35 +246,57 @@ impl Block for EntryBlock {
     const POOL: Pool = Pool::Entries;
 
     fn decode(bytes: Bytes) -> Result<EntryBlock, DecodeError> {
-        let mut reader = HeaderReader::new(bytes)?;
-        let mut headers = Vec::with_capacity(reader.remaining);
-        while let Some(header) = reader.read()? {
-            headers.push(header);
+        let (mut rest, mut block) =
+            (Reader::new(bytes), EntryBlock { headers: Vec::new(), frames: Vec::new() });
+        for number in 0..=u8::MAX {
+            let mut reader = HeaderReader::new(rest)?;
+            block.headers.reserve(reader.remaining);
+            while let Some(header) = reader.read()? {
+                if block.headers.last().is_some_and(|(previous, _)| previous.index >= header.index) {
+                    return Err(DecodeError::Malformed("the frames of a block are out of order".into()));
+                }
+                block.headers.push((header, number));
+            }
+            block.frames.push(Frame { bodies: reader.bodies, grants: reader.grants });
+            rest = reader.r;
+            if rest.is_at_end() {
+                break;
+            }
         }
-        reader.r.end().map(|()| EntryBlock { bodies: reader.bodies, headers, grants: reader.grants })
+        rest.end().map(|()| block)
     }
 
     fn memory(&self) -> usize {
-        self.bodies.len() + self.headers.len() * (size_of::<Header>() + HEADER_BYTES / 2)
+        let frames: usize = self.frames.iter().map(|frame| size_of::<Frame>() + frame.bodies.len()).sum();
+        frames + self.headers.capacity() * (size_of::<(Header, u8)>() + HEADER_BYTES / 2)
     }
 }
 
 impl EntryBlock {
     /// The positions of the entries from `first` to `last`.
     pub(crate) fn positions(&self, first: Index, last: Index) -> Range<usize> {
-        let start = self.headers.partition_point(|header| header.index < first);
-        start..self.headers.partition_point(|header| header.index <= last)
+        let start = self.headers.partition_point(|(header, _)| header.index < first);
+        start..self.headers.partition_point(|(header, _)| header.index <= last)
     }
 
     /// The entry at a position. It shares the block's buffer.
     pub(crate) fn get(&self, position: usize) -> Result<(Index, LogEntry), DecodeError> {
-        let header = &self.headers[position];
-        Ok((header.index, header.entry(&self.bodies, &self.grants, Bytes::slice)?))
+        Ok((self.headers[position].0.index, self.entry(position, Bytes::slice)?))
     }
 
     /// The entry at an index, with a buffer of its own.
     pub(crate) fn find(&self, index: Index) -> Result<Option<LogEntry>, DecodeError> {
-        let position = self.positions(index, index).next();
-        position.map(|at| self.headers[at].entry(&self.bodies, &self.grants, copy)).transpose()
+        self.positions(index, index).next().map(|position| self.entry(position, copy)).transpose()
+    }
+
+    #[inline]
+    fn entry(
+        &self,
+        position: usize,
+        take: impl FnOnce(&Bytes, Range<usize>) -> Bytes,
+    ) -> Result<LogEntry, DecodeError> {
+        let (header, frame) = &self.headers[position];
+        let Frame { bodies, grants } = &self.frames[usize::from(*frame)];
+        header.entry(bodies, grants, take)
     }
 }

@@ -11,6 +11,8 @@ use synod_log::history::Range;
 
 /// Its last byte is the version of the format.
 const MAGIC: u64 = u64::from_le_bytes(*b"synodhs3");
+/// The version of a file that has a dictionary. That is the block between the last table and the footer.
+const MAGIC_WITH_DICTIONARY: u64 = u64::from_le_bytes(*b"synodhs4");
 pub(crate) const FOOTER_BYTES: u64 = 20 * 8;
 
 #[derive(Debug)]
@@ -30,15 +32,27 @@ impl Footer {
         Ok((Footer::decode(bytes).map_err(|error| file.damaged(error))?, length))
     }
 
+    /// The block with the dictionary of the file's divided blocks, if it has any.
+    pub(crate) fn dictionary(&self) -> Option<Pointer> {
+        // The root of a table is its last block.
+        let tables_end = self.roots().iter().flatten().map(|root| root.bytes().end).max()?;
+        let length = self.length.checked_sub(FOOTER_BYTES)?.checked_sub(tables_end)?;
+        (length > 0).then_some(Pointer { offset: tables_end, length })
+    }
+
+    fn roots(&self) -> [Option<Pointer>; 7] {
+        let TableSet { blocks, postings, filters, streams, types, times, tombstones } = self.tables;
+        [blocks, postings, filters, streams, types, times, tombstones].map(|table| table.root)
+    }
+
     /// The footer with its checksum, which has only the file's seed: a reader does not know the offset yet.
     pub(crate) fn encode(&self, seed: u64) -> Vec<u8> {
         let mut w = Writer::default();
-        [MAGIC, self.range.after.0, self.range.through.0, self.data_bytes, self.length]
+        let magic = if self.dictionary().is_some() { MAGIC_WITH_DICTIONARY } else { MAGIC };
+        [magic, self.range.after.0, self.range.through.0, self.data_bytes, self.length]
             .into_iter()
             .for_each(|n| w.u64(n));
-        let TableSet { blocks, postings, filters, streams, types, times, tombstones } = self.tables;
-        for table in [blocks, postings, filters, streams, types, times, tombstones] {
-            let root = table.root.unwrap_or_default();
+        for root in self.roots().map(Option::unwrap_or_default) {
             w.u64(root.offset);
             w.u64(root.length);
         }
@@ -49,7 +63,7 @@ impl Footer {
     pub(crate) fn decode(bytes: Bytes) -> Result<Footer, DecodeError> {
         let mut r = Reader::new(bytes);
         let found = r.u64()?;
-        if found != MAGIC {
+        if ![MAGIC, MAGIC_WITH_DICTIONARY].contains(&found) {
             return Err(DecodeError::Unknown { what: "format of a history file", found });
         }
         let range = Range { after: Index(r.position("index")?), through: Index(r.position("index")?) };

@@ -1,9 +1,10 @@
 //! The entry point of the fuzz target.
 
 use crate::history::block::Block;
-use crate::history::decompress::decompress;
+use crate::history::decompress::{Dictionary, decompress};
 use crate::history::entries::{EntryBlock, EntryBlockWriter, find_entry};
 use crate::history::footer::Footer;
+use crate::history::frames::DividedBlock;
 use crate::history::lookup::{FileTerm, Header};
 use crate::history::records::{BlockRecord, TimeRecord, TombstoneRecord};
 use crate::history::table::Node;
@@ -17,8 +18,10 @@ use synod_log::history::StreamSummary;
 /// # Panics
 /// If a decoder panics, or entries are not read back as they were written.
 pub fn check_decoders(data: &[u8]) {
-    let bytes = Bytes::from(decompress(data).unwrap_or_else(|_| data.to_vec()));
-    drop(Footer::decode(bytes.clone()));
+    drop(DividedBlock::parse(data).map(|divided| divided.frame_at(9)));
+    let bytes = Bytes::from(decompress(data, None).unwrap_or_else(|_| data.to_vec()));
+    drop(Footer::decode(bytes.clone()).map(|footer| footer.dictionary()));
+    drop(Dictionary::decode(bytes.clone()));
     drop(BloomFilter::decode(bytes.clone()).map(|filter| filter.may_contain(u64::MAX)));
     drop(Node::<BlockRecord>::decode(bytes.clone()));
     drop(Node::<Posting>::decode(bytes.clone()));
@@ -35,12 +38,18 @@ pub fn check_decoders(data: &[u8]) {
             .collect::<Result<Vec<_>, _>>()
     };
     drop(find_entry(bytes.clone(), Index(2)));
-    if let Ok(entries) = read(bytes.clone()) {
-        if let Some((index, logged)) = entries.last() {
-            assert_eq!(find_entry(bytes, *index), Ok(Some(logged.clone())));
+    let Ok(entries) = read(bytes) else { return };
+    let (mut writer, mut written) = (EntryBlockWriter::default(), Vec::new());
+    for (index, logged) in entries {
+        if written.is_empty() || writer.has_room(&logged.entry) {
+            writer.push(index, &logged);
+            written.push((index, logged));
         }
-        let mut writer = EntryBlockWriter::default();
-        entries.iter().for_each(|(index, logged)| writer.push(*index, logged));
-        assert_eq!(read(writer.take()), Ok(entries));
     }
+    if let Some((index, logged)) = written.last() {
+        assert_eq!(find_entry(writer.content(), *index), Ok(Some(logged.clone())));
+        let frames = Vec::from_iter(writer.frames().flat_map(|(_, content)| content));
+        assert_eq!(read(frames.into()).as_ref(), Ok(&written));
+    }
+    assert_eq!(read(writer.content()), Ok(written));
 }

@@ -2,11 +2,11 @@
 //! files"; design/storage.md, "The format of history files").
 //!
 //! ```text
-//!   blocks of entries | block index | postings, filters | streams | types | times | tombstones | footer
-//!   <----- data -----> <------------------------------- tables ------------------------------->
+//!   blocks of entries | block index | postings, filters | streams | types | times | tombstones | dictionary | footer
+//!   <----- data -----> <------------------------------------- tables -------------------------------------->
 //! ```
 //!
-//! - [`FileWriter`] writes a file of any size in bounded memory. The bytes depend only on the range and the entries.
+//! - [`FileWriter`] writes a file of any size in bounded memory. The bytes depend only on the format, the range and the entries.
 //! - [`FileReader`] reads and searches one, through a [`Cache`] that all files share.
 //! - [`Import`], [`verify`] and [`copy`] handle whole files, which are named by their SHA-256.
 //! - [`evict`] keeps only the tables. A reader then gets its blocks of entries from a [`DataSource`].
@@ -19,13 +19,16 @@ pub(crate) mod builder;
 mod cache;
 mod columns;
 mod decompress;
+mod divider;
 mod entries;
 mod error;
 mod folder;
 pub(crate) mod footer;
+mod frames;
 mod fuzzing;
 mod lookup;
 mod merge;
+mod point_reads;
 pub(crate) mod posting_reader;
 pub(crate) mod postings;
 mod reader;
@@ -42,6 +45,7 @@ pub use folder::{FOLDER, Import, copy, copy_of, evict, folder, is_intact, list, 
 pub use fuzzing::check_decoders;
 pub(crate) use lookup::create_run;
 pub use lookup::{FileCompactor, FileIndex, FileSource, LOOKUP_FOLDER, RunCheck};
+pub use point_reads::PointReader;
 pub use reader::{BlockLocation, DataSource, FileReader};
 pub use records::{LastEntry, NameKind, TypeSummary};
 pub use writer::{FileWriter, WriteOptions};

@@ -2,13 +2,13 @@
 
 use crate::history::block::{Access, BlockReader, Pointer};
 use crate::history::cache::Cache;
-use crate::history::entries::{EntryBlock, find_entry};
+use crate::history::entries::EntryBlock;
 use crate::history::error::Error;
 use crate::history::folder::path;
 use crate::history::footer::Footer;
 use crate::history::posting_reader::PostingReader;
 use crate::history::records::{BlockRecord, NameKind, TombstoneRecord, TypeSummary};
-use crate::history::table::Records;
+use crate::history::table::{Position, Records};
 use crate::search::{Direction, Item, Matches, Posting, Search, Span};
 use bytes::Bytes;
 use std::ops::RangeInclusive;
@@ -39,7 +39,7 @@ impl From<BlockRecord> for BlockLocation {
 /// An open file. It holds only the footer, and clones share it. An iterator must not be used after an error.
 #[derive(Clone)]
 pub struct FileReader {
-    blocks: Arc<BlockReader>,
+    pub(super) blocks: Arc<BlockReader>,
     footer: Arc<Footer>,
     local_bytes: u64,
     source: Option<DataSource>,
@@ -65,6 +65,9 @@ impl FileReader {
             return Err(blocks.damaged("its length differs from that in its footer"));
         }
         blocks.tables.get_or_init(|| tables);
+        if let Some(dictionary) = footer.dictionary() {
+            blocks.dictionary_block.get_or_init(|| dictionary);
+        }
         Ok(FileReader { blocks, footer: Arc::new(footer), local_bytes, source: None })
     }
 
@@ -89,7 +92,7 @@ impl FileReader {
         self.local_bytes < self.footer.length
     }
 
-    fn read_entries(&self, pointer: Pointer, access: Access) -> Result<Arc<EntryBlock>, Error> {
+    pub(super) fn read_entries(&self, pointer: Pointer, access: Access) -> Result<Arc<EntryBlock>, Error> {
         if !self.is_evicted() {
             match self.blocks.read(pointer, access) {
                 Err(Error::Evicted { .. }) => {}
@@ -105,7 +108,7 @@ impl FileReader {
     fn block_records(&self, start: Index, direction: Direction) -> Result<Records<BlockRecord>, Error> {
         let before = match direction {
             Direction::Forward => start.0.saturating_sub(1),
-            Direction::Backward => self.find_block(start)?.map_or(u64::MAX, |record| record.last),
+            Direction::Backward => self.seek_block(start)?.map_or(u64::MAX, |found| found.record().last),
         };
         Ok(self
             .footer
@@ -114,7 +117,7 @@ impl FileReader {
             .records(&self.blocks, direction, |record: &BlockRecord| record.last <= before))
     }
 
-    /// The blocks that a scan from this index reads. Forwards, the first is the one that [`FileReader::entry`] reads.
+    /// The blocks that a scan from this index reads. Forwards, the first is the one that has its entry.
     ///
     /// # Errors
     /// If the block index is unreadable or damaged.
@@ -136,11 +139,9 @@ impl FileReader {
     }
 
     /// The block that has this index, or else the next one.
-    fn find_block(&self, index: Index) -> Result<Option<BlockRecord>, Error> {
+    pub(super) fn seek_block(&self, index: Index) -> Result<Option<Position<BlockRecord>>, Error> {
         let is_before = |record: &BlockRecord| record.last < index.0;
-        let found =
-            self.footer.tables.blocks.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)?;
-        Ok(found.map(|found| *found.record()))
+        self.footer.tables.blocks.seek(&self.blocks, Direction::Forward, Access::Lookup, is_before)
     }
 
     /// The entries in a range. Each shares the buffer of its block.
@@ -159,23 +160,6 @@ impl FileReader {
             block: None,
             is_last_block: false,
         }
-    }
-
-    /// The entry at an index, with buffers of its own; `None` if the file has none there.
-    ///
-    /// # Errors
-    /// If a block is unreadable or damaged.
-    pub fn entry(&self, index: Index) -> Result<Option<LogEntry>, Error> {
-        let Some(record) = self.find_block(index)? else { return Ok(None) };
-        if !self.is_evicted() {
-            match self.blocks.read_once(record.block, |content| find_entry(content, index)) {
-                Ok(None) | Err(Error::Evicted { .. }) => {}
-                found => return found.map(Option::flatten),
-            }
-        }
-        self.read_entries(record.block, Access::Lookup)?
-            .find(index)
-            .map_err(|error| self.blocks.damaged(error))
     }
 
     /// Finds the entries in `span` that match any of `items`, as [`crate::index::View::search`] does.

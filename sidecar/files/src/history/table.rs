@@ -43,12 +43,12 @@ pub(crate) struct Node<T> {
 }
 
 impl<T: Record> Node<T> {
-    fn encode(&self) -> Bytes {
+    fn encode(&self, columns: &mut ColumnWriter) -> Bytes {
         let mut w = Writer::with_capacity(16 * self.records.len());
         w.u8(self.height);
         w.varint(self.records.len() as u64);
-        let (mut previous, mut columns) = (None, ColumnWriter::default());
-        self.records.iter().for_each(|record| record.write(previous.replace(record), &mut columns));
+        let mut previous = None;
+        self.records.iter().for_each(|record| record.write(previous.replace(record), columns));
         columns.finish(&mut w);
         self.children.iter().for_each(|child| child.write(&mut w));
         w.finish()
@@ -87,11 +87,15 @@ pub(crate) trait RecordWriter: Default {
 }
 
 /// Writes a table from its records in order. It holds one node of each height.
-pub(crate) struct TableWriter<T>(Vec<Node<T>>);
+pub(crate) struct TableWriter<T> {
+    nodes: Vec<Node<T>>,
+    /// Only its buffers are kept between nodes.
+    columns: ColumnWriter,
+}
 
 impl<T> Default for TableWriter<T> {
     fn default() -> TableWriter<T> {
-        TableWriter(Vec::new())
+        TableWriter { nodes: Vec::new(), columns: ColumnWriter::default() }
     }
 }
 
@@ -101,17 +105,17 @@ impl<T: Record> TableWriter<T> {
         height: usize,
         out: &mut BlockWriter<impl Write>,
     ) -> Result<&mut Node<T>, Error> {
-        match self.0.get(height) {
-            None => self.0.push(Node { height: height as u8, records: Vec::new(), children: Vec::new() }),
+        match self.nodes.get(height) {
+            None => self.nodes.push(Node { height: height as u8, records: Vec::new(), children: Vec::new() }),
             Some(node) if node.records.len() == T::PER_NODE => self.flush(height, out)?,
             Some(_) => {}
         }
-        Ok(&mut self.0[height])
+        Ok(&mut self.nodes[height])
     }
 
     fn flush(&mut self, height: usize, out: &mut BlockWriter<impl Write>) -> Result<(), Error> {
-        let node = &mut self.0[height];
-        let (pointer, last) = (out.append(&node.encode())?, node.records.pop());
+        let node = &mut self.nodes[height];
+        let (pointer, last) = (out.append(&node.encode(&mut self.columns))?, node.records.pop());
         node.records.clear();
         node.children.clear();
         let parent = self.node_with_room(height + 1, out)?;
@@ -131,11 +135,13 @@ impl<T: Record> RecordWriter for TableWriter<T> {
 
     fn finish(mut self, out: &mut BlockWriter<impl Write>) -> Result<Table, Error> {
         let mut height = 0;
-        while height + 1 < self.0.len() {
+        while height + 1 < self.nodes.len() {
             self.flush(height, out)?;
             height += 1;
         }
-        Ok(Table { root: self.0.last().map(|root| out.append(&root.encode())).transpose()? })
+        Ok(Table {
+            root: self.nodes.last().map(|root| out.append(&root.encode(&mut self.columns))).transpose()?,
+        })
     }
 }
 

@@ -6,6 +6,7 @@
 use crate::history::block::{BlockReader, BlockWriter, WriteCheck};
 use crate::history::builder::TableBuilder;
 use crate::history::cache::Cache;
+use crate::history::divider::Divider;
 use crate::history::entries::EntryBlockWriter;
 use crate::history::error::Error;
 use crate::history::folder::{Import, create_unfinished};
@@ -16,7 +17,7 @@ use crate::search::Posting;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use synod_log::Index;
-use synod_log::history::{Content, Layout, Range};
+use synod_log::history::{Content, FileFormat, Layout, Range};
 use synod_log::query::TermHasher;
 use synod_log::value::LogEntry;
 use tempfile::NamedTempFile;
@@ -26,9 +27,11 @@ const FAN_IN: usize = 64;
 /// Memory for the branches of those tables.
 const SCRATCH_CACHE_BYTES: usize = 2 << 20;
 
-/// The resources of a writer. They do not affect the file's bytes.
+/// How a file is written. Only the format affects its bytes.
 #[derive(Clone)]
 pub struct WriteOptions {
+    /// By default, the format that every log can have.
+    pub format: FileFormat,
     /// Memory for the tables. When it is used up, they are spilled to a scratch file.
     pub table_bytes: usize,
     /// Whether the write may continue.
@@ -37,7 +40,7 @@ pub struct WriteOptions {
 
 impl Default for WriteOptions {
     fn default() -> WriteOptions {
-        WriteOptions { table_bytes: 10 << 20, check: Arc::new(|| Ok(())) }
+        WriteOptions { format: FileFormat::default(), table_bytes: 10 << 20, check: Arc::new(|| Ok(())) }
     }
 }
 
@@ -50,6 +53,7 @@ pub struct FileWriter {
     last: Index,
     out: BlockWriter<Import>,
     block: EntryBlockWriter,
+    divider: Divider,
     builder: TableBuilder,
     /// Created by the first spill.
     scratch: Option<Scratch>,
@@ -72,6 +76,10 @@ impl FileWriter {
             hasher,
             last: range.after,
             out: BlockWriter::new(Import::create(data_dir)?, data_dir, options.check.clone())?,
+            divider: match options.format {
+                FileFormat::WholeBlocks => Divider::Off,
+                FileFormat::DividedBlocks => Divider::new(),
+            },
             options,
             block: EntryBlockWriter::default(),
             builder: TableBuilder::default(),
@@ -112,11 +120,14 @@ impl FileWriter {
     }
 
     fn end_block(&mut self) -> Result<(), Error> {
-        if self.block.is_empty() {
-            return Ok(());
-        }
-        let record = BlockRecord { last: self.block.last.0, block: self.out.append(&self.block.take())? };
-        self.builder.blocks.push(record);
+        let Some(last) = self.block.last() else { return Ok(()) };
+        let block =
+            match self.divider.divide(&self.block).map_err(|error| Error::io(&self.data_dir, error))? {
+                Some(divided) => self.out.append_compressed(divided)?,
+                None => self.out.append(&self.block.content())?,
+            };
+        self.builder.blocks.push(BlockRecord { last: last.0, block });
+        self.block.clear();
         Ok(())
     }
 
@@ -125,7 +136,7 @@ impl FileWriter {
             Some(scratch) => scratch,
             none => none.insert(Scratch::create(&self.data_dir, self.options.check.clone())?),
         };
-        let full = std::mem::take(&mut self.builder);
+        let full = self.builder.take_spill(self.options.table_bytes / 4 * 3);
         scratch.spills.push(full.records().write(&mut scratch.out)?);
         Ok(())
     }
@@ -136,7 +147,7 @@ impl FileWriter {
     /// If the disk or the check fails.
     pub fn finish(mut self) -> Result<(Content, Layout), Error> {
         self.end_block()?;
-        let FileWriter { range, mut out, builder, mut scratch, .. } = self;
+        let FileWriter { range, mut out, divider, builder, mut scratch, .. } = self;
         let data_bytes = out.offset;
         out.file.begin_tables();
         let mut sets = match &mut scratch {
@@ -146,6 +157,9 @@ impl FileWriter {
         sets.push(builder.records());
         let tables = RecordSet::merge(sets)?.write(&mut out)?;
         drop(scratch);
+        if let Some(dictionary) = divider.dictionary() {
+            out.append(dictionary)?;
+        }
         let footer = Footer { range, data_bytes, length: out.offset + FOOTER_BYTES, tables };
         out.file.push(&footer.encode(out.seed))?;
         out.file.finish_new()

@@ -1,5 +1,6 @@
 //! Compares history files with plain lists of entries, and damages them.
 
+mod divided;
 mod lookup;
 
 use std::collections::BTreeMap;
@@ -378,7 +379,7 @@ fn failed_writes_and_imports_leave_nothing() {
         _ => Err(std::io::ErrorKind::StorageFull.into()),
     });
     assert!(matches!(
-        try_write(to.path(), &entries, WriteOptions { table_bytes: 9_000, check }),
+        try_write(to.path(), &entries, WriteOptions { table_bytes: 9_000, check, ..Default::default() }),
         Err(Error::Io { .. })
     ));
     let (from, file, _) = write(&entries, &Cache::default());

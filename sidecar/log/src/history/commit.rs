@@ -5,7 +5,7 @@
 
 use super::command::{Report, Work};
 use super::manifest::{HistoryFile, Manifest, Range, RemoteCopy};
-use super::task::{Hidden, Outcome, Task};
+use super::task::{FileFormat, Hidden, Outcome, Task};
 use crate::retention::Liveness;
 use crate::state_machine::SystemState;
 use crate::types::{Digest, Index, MemberId};
@@ -131,6 +131,8 @@ impl SystemState {
             is_expiry_due: inputs.iter().any(|file| self.rewrite_reason(&file.expiry, reader_hold).is_some()),
             settings_version: self.settings.version,
             has_only_default_retention: history.has_only_default_retention(),
+            format: (self.settings.format_level >= FileFormat::DIVIDED_BLOCKS_LEVEL)
+                .then_some(FileFormat::DividedBlocks),
             newest_queue: self.queues.all().values().map(|queue| queue.generation()).max().unwrap_or(0),
         }
     }

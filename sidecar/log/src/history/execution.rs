@@ -4,7 +4,7 @@ use super::filter::Filter;
 use super::garbage::is_worth_rewriting;
 use super::manifest::{Content, HistoryFile, Layout, Manifest, RemoteCopy};
 use super::storage::{Source, Storage};
-use super::task::{Outcome, Removed, Task};
+use super::task::{FileFormat, Outcome, Removed, Task};
 use crate::deletion::Tombstones;
 use crate::terms::{TermHasher, name_digest};
 use crate::types::Index;
@@ -33,6 +33,11 @@ impl Task {
         Ok(filter.finish(written))
     }
 
+    /// The format of the file that it writes.
+    pub fn file_format(&self) -> FileFormat {
+        self.format.unwrap_or_default()
+    }
+
     fn sources<'a>(&self, manifest: &'a Manifest) -> Vec<Source<'a>> {
         if self.seal.is_none() {
             return manifest.files_in(self.range).iter().map(Source::File).collect();
@@ -59,7 +64,7 @@ impl Task {
         if remaining.peek().is_none() {
             return Ok(None);
         }
-        storage.write(self.range, hasher, remaining).map(Some)
+        storage.write(self.range, self.file_format(), hasher, remaining).map(Some)
     }
 
     /// Tries to finish the rewrite of a single file without a new file, cheapest case first: the file is dropped unread, it stays

@@ -42,5 +42,5 @@ pub use command::{AcceptedLoss, HistoryOperation, RemoteCheck, Report, Work};
 pub use manifest::{Content, Expiry, FileKey, HistoryFile, Layout, LocalCopy, Manifest, Range, RemoteCopy};
 pub use state::{Deletions, History, Progress, Purge, Tiering};
 pub use storage::{Source, Storage, StreamSummary};
-pub use task::{Outcome, QueueHold, Task};
+pub use task::{FileFormat, Outcome, QueueHold, Task};
 pub use worker::{Local, Step, Worker};

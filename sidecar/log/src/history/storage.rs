@@ -1,6 +1,7 @@
 //! What history's decisions need of a member's disk.
 
 use super::manifest::{Content, HistoryFile, Layout, Range};
+use super::task::FileFormat;
 use crate::entry::LogEntry;
 use crate::terms::TermHasher;
 use crate::types::Index;
@@ -50,6 +51,7 @@ pub trait Storage {
     fn write(
         &self,
         range: Range,
+        format: FileFormat,
         hasher: TermHasher,
         entries: impl Iterator<Item = Result<(Index, LogEntry), Self::Error>>,
     ) -> Result<(Content, Layout), Self::Error>;

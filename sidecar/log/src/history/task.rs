@@ -79,6 +79,24 @@ pub(crate) struct Hidden {
     pub(crate) settled: Index,
 }
 
+/// How a history file stores its blocks of entries (docs: design/storage.md, "The format of history files").
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum FileFormat {
+    /// Each block is compressed as a whole.
+    #[default]
+    #[n(0)]
+    WholeBlocks,
+    /// Blocks of tagged entries are divided into small frames, which share a dictionary.
+    #[n(1)]
+    DividedBlocks,
+}
+
+impl FileFormat {
+    /// The format level from which every member reads [`FileFormat::DividedBlocks`].
+    pub(crate) const DIVIDED_BLOCKS_LEVEL: u32 = 13;
+}
+
 /// The replacement of a range of slots or files by at most one file, with all that it needs of the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Task {
@@ -122,6 +140,9 @@ pub struct Task {
     /// See [`History::has_only_default_retention`](super::History::has_only_default_retention).
     #[n(14)]
     pub(crate) has_only_default_retention: bool,
+    /// `None` for the default format, so that the encoding of a task below format level 13 has no such field.
+    #[n(15)]
+    pub(crate) format: Option<FileFormat>,
 }
 
 /// What readers must learn of a task's removals.

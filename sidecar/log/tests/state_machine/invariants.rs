@@ -19,7 +19,7 @@ fn history(operation: HistoryOperation) -> Operation {
     Operation::History(Box::new(operation))
 }
 
-fn begin_seal(state: &mut SystemState) {
+pub(super) fn begin_seal(state: &mut SystemState) {
     let slot = state.applied().next();
     state.apply(slot, &Value::SnapshotPoint.encode()).unwrap();
     command(state, history(HistoryOperation::Begin(Work::Seal(slot)))).0.unwrap();

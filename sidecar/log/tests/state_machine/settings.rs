@@ -1,6 +1,7 @@
 //! Changes of the settings.
 
 use super::*;
+use synod_log::history::FileFormat;
 
 /// Limits that decide how an entry is applied are checked at apply, and changed by an entry.
 #[test]
@@ -31,4 +32,19 @@ fn limits_and_settings_are_replicated() {
     };
     let slot = state.applied().next();
     assert!(state.apply(slot, &value.encode()).is_err(), "unknown to this program: the member halts");
+}
+
+/// A member of 0.5.0 cannot read divided blocks. A task that has begun keeps its format, so that all members write the same file.
+#[test]
+fn files_have_divided_blocks_from_format_level_13_on() {
+    let format_of_a_seal = |format_level| {
+        let mut genesis = genesis();
+        genesis.settings.format_level = format_level;
+        let mut state = SystemState::new(&genesis);
+        state.apply(Slot(1), &Value::LeaderStart { ballot: BALLOT, key: TERM_KEY }.encode()).unwrap();
+        invariants::begin_seal(&mut state);
+        change_settings(&mut state, |settings| settings.format_level = 13);
+        state.history().task.as_ref().unwrap().file_format()
+    };
+    assert_eq!([12, 13].map(format_of_a_seal), [FileFormat::WholeBlocks, FileFormat::DividedBlocks]);
 }

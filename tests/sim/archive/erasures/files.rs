@@ -9,7 +9,7 @@ use synod_files::history::{Cache, Direction, FileReader, FileWriter, WriteOption
 use synod_log::Index;
 use synod_log::deletion::Tombstones;
 use synod_log::history::{
-    Content, HistoryFile, Layout, Progress, Range, Report, Source, Storage, StreamSummary, Work,
+    Content, FileFormat, HistoryFile, Layout, Progress, Range, Report, Source, Storage, StreamSummary, Work,
 };
 use synod_log::query::TermHasher;
 use synod_log::value::{HistoryOperation, LogEntry, Value};
@@ -56,10 +56,13 @@ impl Storage for Disk<'_> {
     fn write(
         &self,
         range: Range,
+        format: FileFormat,
         hasher: TermHasher,
         entries: impl Iterator<Item = Result<(Index, LogEntry), Infallible>>,
     ) -> Result<(Content, Layout), Infallible> {
-        let mut writer = FileWriter::create(self.dir(), range, hasher, WriteOptions::default()).unwrap();
+        let mut writer =
+            FileWriter::create(self.dir(), range, hasher, WriteOptions { format, ..Default::default() })
+                .unwrap();
         entries.flatten().for_each(|(index, logged)| writer.push(index, &logged).unwrap());
         Ok(writer.finish().unwrap())
     }

@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::rc::Rc;
 use synod_log::deletion::Tombstones;
-use synod_log::history::{Content, History, HistoryFile, Layout, Range, Source, Storage, StreamSummary};
+use synod_log::history::{
+    Content, FileFormat, History, HistoryFile, Layout, Range, Source, Storage, StreamSummary,
+};
 use synod_log::query::{TermHash, TermHasher, TermQuery};
 use synod_log::queues::Postings;
 use synod_log::reads::{FirstMatch, RemoteStreams};
@@ -127,6 +129,7 @@ impl Storage for TaskStorage<'_> {
     fn write(
         &self,
         range: Range,
+        _: FileFormat,
         _: TermHasher,
         entries: impl Iterator<Item = Result<(Index, LogEntry), Missing>>,
     ) -> Result<(Content, Layout), Missing> {

@@ -6,7 +6,9 @@ use std::path::{Path, PathBuf};
 use synod_files::history::{Cache, Direction, FileReader, FileWriter, WriteOptions, folder};
 use synod_log::Index;
 use synod_log::deletion::Tombstones;
-use synod_log::history::{Content, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary};
+use synod_log::history::{
+    Content, FileFormat, HistoryFile, Layout, Manifest, Range, Source, Storage, StreamSummary,
+};
 use synod_log::query::TermHasher;
 use synod_log::value::LogEntry;
 use synod_paxos::recovery::{CommittedTask, Plan};
@@ -138,10 +140,12 @@ impl Storage for Disks {
     fn write(
         &self,
         range: Range,
+        format: FileFormat,
         hasher: TermHasher,
         entries: impl Iterator<Item = Result<(Index, LogEntry), TaskError>>,
     ) -> Result<(Content, Layout), TaskError> {
-        let mut writer = FileWriter::create(&self.dir, range, hasher, WriteOptions::default())?;
+        let mut writer =
+            FileWriter::create(&self.dir, range, hasher, WriteOptions { format, ..Default::default() })?;
         for read in entries {
             let (index, logged) = read?;
             writer.push(index, &logged)?;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use synod_files::history::{DataSource, Direction, FileReader, FileWriter, WriteOptions};
 use synod_log::Index;
-use synod_log::history::{Content, HistoryFile, Layout, Range, Source, Storage, StreamSummary};
+use synod_log::history::{Content, FileFormat, HistoryFile, Layout, Range, Source, Storage, StreamSummary};
 use synod_log::query::TermHasher;
 use synod_log::value::LogEntry;
 use synod_net::runtime::blocking::run_blocking;
@@ -160,6 +160,7 @@ impl Storage for LocalStorage {
     fn write(
         &self,
         range: Range,
+        format: FileFormat,
         hasher: TermHasher,
         entries: impl Iterator<Item = Result<(Index, LogEntry), TaskError>>,
     ) -> Result<(Content, Layout), TaskError> {
@@ -176,7 +177,7 @@ impl Storage for LocalStorage {
             store.data_dir(),
             range,
             hasher,
-            WriteOptions { check, ..Default::default() },
+            WriteOptions { format, check, ..Default::default() },
         )?;
         for read in entries {
             let (index, logged) = read?;

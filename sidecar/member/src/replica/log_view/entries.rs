@@ -4,6 +4,7 @@ use super::cold::{FetchPlan, file_of};
 use super::view::{ReadError, ReadView};
 use crate::replica::driver::PageSize;
 use crate::storage::StorageError;
+use synod_files::history::PointReader;
 use synod_files::index::Direction;
 use synod_log::history::Range;
 use synod_log::value::LogEntry;
@@ -206,11 +207,24 @@ impl ReadView {
     ) -> Result<Vec<Option<LogEntry>>, ReadError> {
         let mut found = Vec::new();
         let mut bytes = 0;
-        for &index in indexes {
-            if bytes >= max_bytes {
-                break;
-            }
-            let read = self.sealed_entry(index);
+        while let Some(&next) = indexes.get(found.len()).filter(|_| bytes < max_bytes) {
+            let Some(file) = file_of(&self.history.manifest, next) else {
+                found.push(None);
+                continue;
+            };
+            let in_file = indexes[found.len()..].iter().take_while(|index| file.range().contains(**index));
+            let read = self.read_file(file, |reader| {
+                let mut reader = PointReader::new(reader);
+                for index in in_file {
+                    let logged = reader.entry(*index)?;
+                    bytes += logged.as_ref().map_or(0, |logged| logged.entry.size());
+                    found.push(logged);
+                    if bytes >= max_bytes {
+                        break;
+                    }
+                }
+                Ok(())
+            });
             if is_evicted(&read) {
                 if !found.is_empty() {
                     break;
@@ -219,9 +233,7 @@ impl ReadView {
                     FetchPlan::of_indexes(self.handle.history_store(), &self.history.manifest, indexes)?;
                 return Err(ReadError::Evicted(plan));
             }
-            let logged = read?;
-            bytes += logged.as_ref().map_or(0, |logged| logged.entry.size());
-            found.push(logged);
+            read?;
         }
         Ok(found)
     }
