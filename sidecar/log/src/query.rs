@@ -12,7 +12,7 @@ use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
 
 /// One alternative of a query. At least one of its lists is not empty.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct QueryItem<T = String> {
     /// The entry has any of these types; empty for any type.
     #[n(0)]
@@ -23,7 +23,7 @@ pub struct QueryItem<T = String> {
 }
 
 /// Selects the entries that match any of its items, or every entry if it has none.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 pub struct Query<T = String> {
     /// At most [`limits::QUERY_ITEMS`] items, with at most [`limits::QUERY_TERMS`] types and tags together.
     #[n(0)]

@@ -102,7 +102,7 @@ impl TermHash {
 }
 
 /// The secret with which a log hashes names. Anyone who knows it can search for names that collide.
-#[derive(Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct TermKey(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 16]);
 
@@ -115,7 +115,7 @@ impl core::fmt::Debug for TermKey {
 /// The function from names to terms. A log has one for all its life, also after a recovery or a restore, because its history
 /// files store terms (docs: design/appends.md, "Keyed hashes"). It is SipHash-1-3, so that no client can choose a name
 /// that has the term of another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct TermHasher(#[n(0)] pub TermKey);
 

@@ -166,6 +166,26 @@ async fn count_is_exact_or_marked_as_an_estimate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn repeated_count_follows_the_timers_of_its_queue_and_ignores_others() {
+    let cluster = Cluster::start_formed(1).await;
+    let client = connect(&cluster.members[0]);
+    let queue = create_queue(&client, QueueOptions::default()).await;
+    let count = async || {
+        let status = queue.get(Consistency::Linearizable).await.unwrap();
+        (status.backlog, status.scheduled, status.estimated)
+    };
+    let timers =
+        |entry: NewEntry| (1..=2_500).map(move |hours| entry.clone().delay(Duration::from_hours(hours)));
+    for round in 0..4 {
+        add(&client, Vec::from_iter(timers(NewEntry::new("").event_type("other")))).await;
+        add(&client, [job()]).await;
+        assert_eq!(count().await, (round + 1, round * 2_500, false));
+        add(&client, Vec::from_iter(timers(job()))).await;
+        assert_eq!(count().await, (round + 1, (round + 1) * 2_500, false));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn waiting_claim_is_not_woken_by_other_entries() {
     let cluster = Cluster::start_formed(1).await;
     let client = connect(&cluster.members[0]);

@@ -48,7 +48,7 @@ mod withdrawals;
 
 pub use resolve::{
     ClaimDemand, ClaimStep, DEAD_LETTER_HEADER, DeathScan, JobChooser, JobPage, JobSearch, Lookahead,
-    Markers, Postings, QueueProgress, TimerPage, TimerSearch, all_timers, skip_timers,
+    Markers, Postings, QueueProgress, TimerPage, TimerSearch, all_timers, root_bucket, skip_timers,
 };
 
 pub use crate::entry::JobPosition;

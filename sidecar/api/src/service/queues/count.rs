@@ -3,37 +3,52 @@
 mod pages;
 
 use super::jobs::{JobReader, PAGE_BYTES, look_up};
-use pages::{Backlog, Backlogs, CountedPage, Pages};
+use lru::LruCache;
+use pages::{Backlog, CountedPage, PAGE, Pages, PostingsVersion};
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, LazyLock};
 use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::query::{TermHash, TermQuery};
-use synod_log::queues::{Postings, QueueProgress, TimerSearch, all_timers};
+use synod_log::queues::{Postings, QueueProgress, TimerSearch, all_timers, root_bucket};
 use synod_member::failure::Result;
 use synod_member::replica::log_view::{ReadError, ReadView, Searcher};
 use tokio::sync::Semaphore;
 
 /// Jobs are counted up to about this number.
 pub(super) const MAX_COUNT: u64 = 1_000_000;
-/// Matches that a count keeps in memory. So many are also checked for cancellation and deletion.
-const PAGE: usize = 4_096;
-/// The most pages of a count beyond the first of each range. If candidates rarely match, it is a lower bound.
+/// The most pages that a count searches beyond the first of each range. If candidates rarely match, it is a lower bound.
 const MAX_PAGES: usize = 512;
+/// The most backlogs that are remembered. The timers of one queue can be in several hundred.
+const MAX_BACKLOGS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not 0");
 
 /// Counts run one at a time, so that they cannot take the threads that reads need.
 static COUNT_PERMIT: Semaphore = Semaphore::const_new(1);
 /// What earlier counts have found.
-static BACKLOGS: Mutex<Backlogs> = Mutex::new(Backlogs::new());
+static BACKLOGS: LazyLock<Mutex<LruCache<Backlog, Pages>>> =
+    LazyLock::new(|| Mutex::new(LruCache::new(MAX_BACKLOGS)));
 
 /// The sources of one count.
 #[derive(Clone, Copy)]
 struct Counter<'a> {
     postings: &'a Searcher,
     queue: &'a QueueProgress,
-    /// See [`Backlog`]. Both were read before the postings.
-    recoveries: u32,
-    change_count: u64,
+    /// It was read before the postings.
+    version: PostingsVersion,
+    /// A count stops after the page with which it reaches this number.
+    max_count: u64,
+}
+
+impl Counter<'_> {
+    /// Whether any timer matches the queue. The timers of other queues make each lookup in the timing wheel long, and a count has
+    /// hundreds of them. This search is long too, but only once, because its empty pages are remembered.
+    fn may_have_own_timers(self) -> Result<bool, ReadError> {
+        let (mut timers, range) =
+            (Tally::default(), Range { after: Index(0), through: self.queue.timers.last_index });
+        timers.add(Counter { max_count: 1, ..self }, Some(root_bucket()), range)?;
+        Ok(timers.count > 0 || timers.is_estimate)
+    }
 }
 
 /// A number of jobs.
@@ -52,7 +67,7 @@ pub(super) struct Tally {
 impl Tally {
     /// Adds the jobs in `range`: the timers of a bucket, or else the ordinary ones.
     fn add(&mut self, counter: Counter<'_>, bucket: Option<TermHash>, range: Range) -> Result<(), ReadError> {
-        let Counter { postings, queue, recoveries, change_count } = counter;
+        let Counter { postings, queue, max_count, .. } = counter;
         let versions = &queue.filter.versions;
         for (position, version) in versions.iter().enumerate() {
             let through =
@@ -60,10 +75,10 @@ impl Tally {
             let range = Range { after: range.after.max(version.after), through };
             let terms =
                 bucket.into_iter().fold(version.query.terms(queue.hasher), |terms, bucket| terms.and(bucket));
-            let backlog = Backlog { hasher: queue.hasher, terms, recoveries, change_count };
-            let mut counted = BACKLOGS.lock().take(&backlog);
-            counted.forget_before(range.after);
-            self.add_pages(range, &mut counted, |rest| match bucket {
+            let backlog = Backlog { hasher: queue.hasher, terms };
+            let mut counted = BACKLOGS.lock().pop(&backlog).unwrap_or_default();
+            counted.forget_outdated(counter.version, range.after);
+            self.add_pages(range, max_count, &mut counted, |rest| match bucket {
                 Some(_) => postings.find(&backlog.terms, rest, PAGE),
                 None => ordinary_jobs(postings, queue, &backlog.terms, rest),
             })?;
@@ -76,28 +91,28 @@ impl Tally {
     fn add_pages(
         &mut self,
         mut rest: Range,
+        max_count: u64,
         counted: &mut Pages,
         mut search: impl FnMut(Range) -> Result<(Vec<Index>, Index), ReadError>,
     ) -> Result<(), ReadError> {
-        while rest.after < rest.through && self.count < MAX_COUNT && self.pages < MAX_PAGES {
-            // Once the sample is complete, only the number of a page's jobs matters.
-            let needs_only_number = self.first_unsampled.is_some_and(|index| index <= rest.after);
-            let page = match counted.get(rest).filter(|_| needs_only_number) {
-                Some(page) => page,
+        while rest.after < rest.through && self.count < max_count && self.pages < MAX_PAGES {
+            // A page is searched again only if the sample needs its jobs.
+            let page = match counted.get(rest).filter(|page| page.jobs == 0 || self.sample.len() == PAGE) {
+                Some(page) => {
+                    self.note_unsampled(page.first_job);
+                    page
+                }
                 None => {
                     let range = counted.uncounted(rest);
                     let (jobs, through) = search(range)?;
-                    let page = CountedPage { through, jobs: jobs.len() as u64 };
+                    let page = CountedPage { through, jobs: jobs.len(), first_job: jobs.first().copied() };
                     self.add_to_sample(jobs);
-                    // A page that the range has cut short would leave the next count with more and smaller ones.
-                    if needs_only_number && through < range.through {
-                        counted.insert(rest.after, page);
-                    }
+                    self.pages += usize::from(through < range.through);
+                    counted.insert(rest.after, page);
                     page
                 }
             };
-            self.count += page.jobs;
-            self.pages += usize::from(page.through < rest.through);
+            self.count += page.jobs as u64;
             rest.after = page.through;
         }
         self.is_estimate |= rest.after < rest.through;
@@ -107,7 +122,11 @@ impl Tally {
     fn add_to_sample(&mut self, jobs: Vec<Index>) {
         let mut jobs = jobs.into_iter();
         self.sample.extend(jobs.by_ref().take(PAGE - self.sample.len()));
-        self.first_unsampled = jobs.next().into_iter().chain(self.first_unsampled).min();
+        self.note_unsampled(jobs.next());
+    }
+
+    fn note_unsampled(&mut self, job: Option<Index>) {
+        self.first_unsampled = job.into_iter().chain(self.first_unsampled).min();
     }
 
     /// Subtracts the jobs of the sample that are cancelled or deleted.
@@ -185,9 +204,10 @@ impl Untracked {
         let permit = Arc::new(COUNT_PERMIT.acquire().await.ok());
         let recoveries = reader.handle.summary().recoveries;
         let change_count = ReadView::new(reader.handle).history.manifest.change_count;
+        let version = PostingsVersion { recoveries, change_count };
         let search = move |postings: &Searcher| {
             let _permit = permit;
-            Untracked::search(Counter { postings, queue: &queue, recoveries, change_count })
+            Untracked::search(Counter { postings, queue: &queue, version, max_count: MAX_COUNT })
         };
         counts = look_up(reader.handle, through, reader.deadline, search).await?;
         counts.due.correct(reader).await?;
@@ -198,7 +218,7 @@ impl Untracked {
     fn search(counter: Counter<'_>) -> Result<Untracked, ReadError> {
         let Counter { postings, queue, .. } = counter;
         let mut counts = Untracked::default();
-        if queue.may_have_timers(queue.scanned.timer) {
+        if queue.may_have_timers(queue.scanned.timer) && counter.may_have_own_timers()? {
             let query = queue.terms(Index(0));
             let scheduled =
                 TimerSearch { query, ..TimerSearch::all(queue.end.timer, queue.timers.last_index) };
@@ -219,19 +239,73 @@ impl Untracked {
 mod tests {
     use super::*;
 
-    /// Counts a queue that has every third entry of the range as a job. Also returns the number of searches.
-    fn count(counted: &mut Pages, after: u64, through: u64) -> (Tally, usize) {
-        let (mut tally, mut searches) = (Tally::default(), 0);
+    /// Adds the jobs among these entries to a tally, and returns the ranges that were searched. Like a real search, each ends
+    /// after a page of jobs, or after a number of candidates.
+    fn add(tally: &mut Tally, counted: &mut Pages, range: Range, is_job: impl Fn(u64) -> bool) -> Vec<Range> {
+        let mut searched = Vec::new();
         let search = |range: Range| {
-            searches += 1;
-            let matches = (range.after.next().0..=range.through.0).filter(|index| index % 3 == 0);
+            let end = range.through.min(range.after.plus(50_000));
+            let matches = (range.after.next().0..=end.0).filter(|index| is_job(*index));
             let jobs = Vec::from_iter(matches.take(PAGE).map(Index));
-            let through = if jobs.len() == PAGE { jobs[PAGE - 1] } else { range.through };
+            let through = if jobs.len() == PAGE { jobs[PAGE - 1] } else { end };
+            searched.push(Range { through, ..range });
             Ok((jobs, through))
         };
-        counted.forget_before(Index(after));
-        tally.add_pages(Range { after: Index(after), through: Index(through) }, counted, search).unwrap();
+        counted.forget_outdated(PostingsVersion::default(), range.after);
+        tally.add_pages(range, MAX_COUNT, counted, search).unwrap();
+        searched
+    }
+
+    fn range(after: u64, through: u64) -> Range {
+        Range { after: Index(after), through: Index(through) }
+    }
+
+    /// Counts a queue that has every third entry of the range as a job. Also returns the number of searches.
+    fn count(counted: &mut Pages, after: u64, through: u64) -> (Tally, usize) {
+        let mut tally = Tally::default();
+        let searches = add(&mut tally, counted, range(after, through), |index| index % 3 == 0).len();
         (tally, searches)
+    }
+
+    /// Counts timers, of which entry N is in the bucket N modulo the number of buckets. Also returns the ranges that were
+    /// searched when the sample was complete.
+    fn count_buckets(buckets: &mut [Pages], through: u64) -> (Tally, Vec<Range>) {
+        let (mut tally, mut searched, length) = (Tally::default(), Vec::new(), buckets.len() as u64);
+        for (bucket, counted) in (0..).zip(buckets) {
+            let has_sample = tally.sample.len() == PAGE;
+            let ranges = add(&mut tally, counted, range(0, through), |index| index % length == bucket);
+            searched.extend(ranges.into_iter().filter(|_| has_sample));
+        }
+        (tally, searched)
+    }
+
+    #[test]
+    fn repeated_count_searches_only_the_new_entries_of_small_buckets() {
+        let mut buckets: [Pages; 20] = Default::default();
+        count_buckets(&mut buckets, 60_000);
+        for through in [60_100, 60_200, 60_300] {
+            let (tally, searched) = count_buckets(&mut buckets, through);
+            let (fresh, _) = count_buckets(&mut <[Pages; 20]>::default(), through);
+            assert_eq!(tally.count, through);
+            assert_eq!((tally.sample, tally.first_unsampled), (fresh.sample, fresh.first_unsampled));
+            assert_eq!(searched, [range(through - 100, through); 18]);
+        }
+        assert!(
+            buckets.iter().all(|counted| counted.get(range(0, 60_300)).unwrap().through == Index(60_300))
+        );
+    }
+
+    #[test]
+    fn range_without_jobs_is_searched_once_for_each_version_of_the_postings() {
+        let mut counted = Pages::default();
+        let search = |counted: &mut Pages, through| {
+            add(&mut Tally::default(), counted, range(0, through), |index| index == 900_050)
+        };
+        assert_eq!(search(&mut counted, 900_000).len(), 18);
+        assert_eq!(search(&mut counted, 900_100), [range(900_000, 900_100)]);
+        assert_eq!(search(&mut counted, 900_100), [range(900_000, 900_100)]);
+        counted.forget_outdated(PostingsVersion { recoveries: 0, change_count: 1 }, Index(0));
+        assert_eq!(counted.get(range(0, 900_100)), None);
     }
 
     #[test]

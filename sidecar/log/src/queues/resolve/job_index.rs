@@ -32,9 +32,14 @@ pub trait Postings {
     -> Result<(Vec<Index>, Index), Self::Error>;
 }
 
+/// The term of the bucket that has every timer.
+pub fn root_bucket() -> TermHash {
+    TermHash::timers(WHEEL_ROOT, 0)
+}
+
 /// The query for the timers among the matches of `query`.
 pub fn all_timers(query: &TermQuery) -> TermQuery {
-    query.and(TermHash::timers(WHEEL_ROOT, 0))
+    query.and(root_bucket())
 }
 
 /// An index up to which all matches in `range` are timers, so that a search for ordinary jobs need not read them.

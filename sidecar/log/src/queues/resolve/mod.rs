@@ -8,4 +8,4 @@ mod job_index;
 pub use choices::JobChooser;
 pub use claims::{ClaimDemand, ClaimStep, JobPage, JobSearch, Lookahead, QueueProgress};
 pub use deaths::{DEAD_LETTER_HEADER, DeathScan};
-pub use job_index::{Markers, Postings, TimerPage, TimerSearch, all_timers, skip_timers};
+pub use job_index::{Markers, Postings, TimerPage, TimerSearch, all_timers, root_bucket, skip_timers};
