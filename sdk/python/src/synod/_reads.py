@@ -110,7 +110,9 @@ def optional_time(message: Any, name: str) -> datetime | None:
 def decode_entry(wire: log_pb2.Entry) -> Entry:
     """The entry of a response."""
     time, due = optional_time(wire, "time"), optional_time(wire, "due_time")
-    headers, tags, tombstone = dict(wire.headers), tuple(wire.tags), _TOMBSTONES.get(wire.tombstone)
+    # Iterating over a field of protobuf is slow even if it is empty, unlike a test for that or a slice.
+    headers = dict(wire.headers) if wire.headers else {}
+    tags, tombstone = tuple(wire.tags[:]), _TOMBSTONES.get(wire.tombstone)
     return Entry(
         wire.index,
         wire.payload,

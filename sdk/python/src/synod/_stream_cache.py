@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import threading
 from collections import OrderedDict
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from synod._reads import Entry
 
@@ -15,6 +15,13 @@ DEFAULT_BYTES = 16 << 20
 _ENTRY_OVERHEAD, _TEXT_OVERHEAD = 448, 64
 #: A stream of up to so many entries is loaded again as a whole, because such loads are batched.
 SHORT_STREAM = 64
+
+
+def _with_headers(entry: Entry, headers: dict[str, str]) -> Entry:
+    """A copy of an entry. Each command copies a whole stream, and `dataclasses.replace` takes six times as long."""
+    copy = object.__new__(Entry)
+    vars(copy).update(vars(entry), headers=headers)
+    return copy
 
 
 @dataclass
@@ -55,7 +62,7 @@ class StreamCopy:
         """The entries as they were read, whatever the application has done with them since."""
         self.record_new_entries()
         return [
-            replace(entry, headers=headers.copy()) if headers or entry.headers else entry
+            _with_headers(entry, headers.copy()) if headers or entry.headers else entry
             for entry, headers in zip(self.entries, self.headers, strict=True)
         ]
 
