@@ -2,7 +2,7 @@
  * What `decide` remembers: the entries of long streams, and not their states. So all aggregates can share them, and the
  * application never holds anything that a later decision depends on (docs: design/clients.md, "Deciding on a stream").
  */
-import type { Entry } from "./entry.js";
+import { Entry } from "./entry.js";
 
 export const DEFAULT_CACHE_BYTES = 16 << 20;
 /** The approximate memory of an entry or a stream, and of a text, besides their bytes. */
@@ -64,14 +64,25 @@ export class StreamCopy {
   }
 }
 
-/** An entry that shares nothing mutable with the original. */
+/**
+ * An entry that shares nothing mutable with the original. Each command copies a whole stream, and with `Object.assign` that
+ * takes twice as long.
+ */
 export function cloneEntry(entry: Entry): Entry {
-  const clone = Object.assign(Object.create(Object.getPrototypeOf(entry)), entry);
-  clone.payload = Buffer.from(entry.payload);
+  const clone = Object.create(Entry.prototype);
+  clone.index = entry.index;
+  clone.payload = Buffer.allocUnsafe(entry.payload.length);
+  clone.payload.set(entry.payload);
   clone.headers = { ...entry.headers };
+  clone.type = entry.type;
   clone.tags = [...entry.tags];
-  clone.time &&= new Date(clone.time);
-  clone.dueTime &&= new Date(clone.dueTime);
+  clone.grant = entry.grant;
+  clone.tombstone = entry.tombstone;
+  clone.redacted = entry.redacted;
+  clone.system = entry.system;
+  clone.redactionMarker = entry.redactionMarker;
+  clone.time = entry.time && new Date(entry.time);
+  clone.dueTime = entry.dueTime && new Date(entry.dueTime);
   return clone;
 }
 

@@ -2,7 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import type { Aggregate, Batch } from "@synod/client";
+import type { Aggregate, Batch, Entry } from "@synod/client";
 import { startCluster } from "@synod/client/testing";
 import { eventually, MemoryModel, texts, unchecked } from "./support.js";
 
@@ -24,6 +24,16 @@ test("racing decisions each see all earlier ones", async () => {
     TypeError,
   );
   await assert.rejects(stream.decide(counter, book, unchecked({ expected: 0 })), TypeError);
+});
+
+test("a decision on a remembered stream gets the same entries as a load", async () => {
+  await using cluster = await startCluster({ replicas: 1 });
+  const stream = cluster.client().stream("a");
+  const entry = { payload: "x", headers: { name: "ada" }, type: "timer", tags: ["b"], delay: 60_000 };
+  await stream.appendMany([...Array(100).fill(""), entry]);
+  const all: Aggregate<Entry[]> = { initial: () => [], evolve: (entries, next) => [...entries, next] };
+  const { entries } = await stream.load();
+  assert.deepEqual((await stream.decide(all, () => ["y"])).snapshot.state, entries);
 });
 
 test("decisions remember nothing that the application can change, and an aborted one gives up its turn", async () => {
