@@ -130,7 +130,7 @@ def parse_options() -> argparse.Namespace:
         "jobs. A long stream has a hundredth of the entries. A wrong result ends the run.",
     )
     parser.add_argument("words", nargs="*", metavar="WORD", help="only the features with one of these in their titles")
-    parser.add_argument("--synod", required=True, metavar="PATH", help="the program; by default it is built")
+    parser.add_argument("--synod", default="synod", metavar="PATH", help="the program; by default it is built")
     parser.add_argument("--programs", required=True, type=Path, help=argparse.SUPPRESS)
     parser.add_argument("--interface", action="append", choices=INTERFACES, help="may be repeated; default: all")
     parser.add_argument("--size", type=int, default=MIN_SIZE, help="the smaller log's entries; default: %(default)s")
