@@ -83,6 +83,9 @@ pub struct Status {
     pub last_index: Index,
     /// The first application index that the log still has: 1, or the one after the trimmed entries.
     pub first_index: Index,
+    /// An estimate of the log time that a batch would have now. The applied state has only that of the newest batch, which on
+    /// an idle log may be long ago. Members may differ in it, so it serves only to display times.
+    pub present_log_time: Duration,
     /// The settings in force, once a genesis is known.
     pub settings: Option<Settings>,
     /// At the leader: whether it holds a lease, so that reads need no heartbeat round.

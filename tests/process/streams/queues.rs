@@ -58,6 +58,35 @@ async fn job_is_failed_dead_lettered_retried_and_completed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn times_of_a_job_do_not_drift_on_an_idle_log() {
+    const IDLE: Duration = Duration::from_secs(3);
+    let cluster = Cluster::start_formed(2).await;
+    let client = connect(&cluster.members[0]);
+    let dead_letter_ttl = Some(Duration::from_hours(24));
+    let queue = create_queue(
+        &client,
+        QueueOptions { max_attempts: Some(1), dead_letter_ttl, ..QueueOptions::default() },
+    )
+    .await;
+    add_jobs(&client, &["resize"]).await;
+    queue.fail(&[&claim_one(&queue).await], None, "error").await.unwrap();
+    let times_at = async |member| {
+        let queue = connect(member).queue("jobs");
+        let letters: Vec<JobInfo> = queue.jobs(None).try_collect().await.unwrap();
+        [letters[0].start_time.unwrap(), letters[0].next_time.unwrap()]
+    };
+    let first = times_at(&cluster.members[0]).await;
+    times_at(&cluster.members[1]).await;
+    tokio::time::sleep(IDLE).await;
+    for member in &cluster.members {
+        for (before, after) in first.into_iter().zip(times_at(member).await) {
+            let drift = after.duration_since(before).unwrap_or_default();
+            assert!(drift < IDLE / 2, "{}: {drift:?}", member.name);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: streams"]
 async fn a_change_reaches_only_the_jobs_in_its_required_state() {
     use synod_client::JobState::{self, Available, Blocked, Dead, Leased, Retrying, Scheduled};

@@ -76,6 +76,8 @@ pub struct Node {
     /// When the newest batch that advanced log time was applied. If this member becomes leader it measures
     /// log time from then, since the batch's proposer counted the time before.
     log_time_seen: Option<Instant>,
+    /// When this incarnation started.
+    started_at: Instant,
     /// The latest reading of the wall clock; 0 if there was none.
     wall: Time,
     /// Whether clients wait for new entries at this member.
@@ -128,6 +130,7 @@ impl Node {
             clock: now,
             unapplied: None,
             log_time_seen: None,
+            started_at: now,
             wall: Time(0),
             has_tail_readers: false,
             readable_level: Settings::MAX_FORMAT_LEVEL,

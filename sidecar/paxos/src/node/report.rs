@@ -7,9 +7,10 @@ use crate::status::{MemberState, PeerStatus, RemovedMember, Role, Status};
 use crate::types::{Ballot, Index, Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 /// A disk is reported as hanging if a write takes this much longer than its recent ones explain.
-const DISK_HANG_TIMEOUT: core::time::Duration = core::time::Duration::from_secs(5);
+const DISK_HANG_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Node {
     /// The state of the core, for status calls and metrics.
@@ -34,6 +35,7 @@ impl Node {
             applied: system.map_or(Slot(0), |system| system.applied()),
             last_index: self.shared.last_index(),
             first_index: self.first_index(),
+            present_log_time: self.present_log_time(now),
             settings: system.map(|system| *system.settings()),
             lease: self.proposer.is_some() && self.has_lease(now),
             reads_under_lease: self.reads.under_lease,
@@ -52,6 +54,13 @@ impl Node {
             disk_hangs: self.shared.disk.is_stalled(now, hang_timeout),
             undecided: self.awaited_voters(),
         }
+    }
+
+    /// See [`Status::present_log_time`].
+    fn present_log_time(&self, now: Instant) -> Duration {
+        let Some(system) = &self.shared.system else { return Duration::ZERO };
+        let idle = now.since(self.log_time_seen.unwrap_or(self.started_at));
+        system.log_time().saturating_add(system.limit_time_advance(idle))
     }
 
     /// The index after the last one that the default retention has removed, or that this member cannot read yet.

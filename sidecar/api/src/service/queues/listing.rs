@@ -12,7 +12,7 @@ use synod_log::history::Range;
 use synod_log::query::wildcard_category;
 use synod_log::queues::{JobStatus, Match, Postings, Queue, all_timers};
 use synod_log::timers::due;
-use synod_log::{Index, SystemState, limits, queues};
+use synod_log::{Index, SystemState, Time, limits, queues};
 use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::Searcher;
@@ -23,6 +23,27 @@ use synod_proto::v1::{JobInfo, JobState, ListJobsRequest, ListJobsResponse};
 const DEFAULT_LIMIT: usize = 100;
 /// Number of searches without a job after which a page is returned empty.
 const MAX_SEARCHES: usize = 16;
+
+/// The present on both clocks, by which a job's log times are shown as times of day.
+#[derive(Clone, Copy)]
+struct Present {
+    log_time: Duration,
+    wall_time: Time,
+}
+
+impl Present {
+    /// The log time of the applied state would not do: it stands still on an idle log, while the wall clock runs on.
+    async fn read(handle: &Handle) -> Result<Present> {
+        let log_time = handle.status().await?.status.present_log_time;
+        Ok(Present { log_time, wall_time: clock::wall_time() })
+    }
+
+    fn timestamp_of(self, log_time: Duration) -> prost_types::Timestamp {
+        synod_proto::timestamp(
+            (self.wall_time.0 + due::micros(log_time)).saturating_sub(due::micros(self.log_time)),
+        )
+    }
+}
 
 /// Which jobs are listed.
 #[derive(Clone, Copy)]
@@ -43,6 +64,7 @@ impl JobSelection {
         self,
         queue: &Queue,
         system: &SystemState,
+        present: Present,
         found: &[Match],
         only: Option<&[Index]>,
     ) -> BTreeMap<Index, (u32, JobInfo)> {
@@ -60,7 +82,7 @@ impl JobSelection {
                 .take(self.limit + 1);
             for (index, job, state) in selected {
                 let next = job.due().or_else(|| queue.expiry_of(index));
-                jobs.insert(index, (job.bytes, tracked_job_info(job, state, next, system)));
+                jobs.insert(index, (job.bytes, tracked_job_info(job, state, next, present)));
             }
         }
         let pending = found.iter().filter(|job| queue.is_pending(job) && queue.record(job.index).is_none());
@@ -86,17 +108,7 @@ fn job_state(status: JobStatus) -> JobState {
 }
 
 /// `next` is the log time at which its state ends.
-fn tracked_job_info(
-    job: &queues::Job,
-    state: JobState,
-    next: Option<Duration>,
-    system: &SystemState,
-) -> JobInfo {
-    let wall = |at: Duration| {
-        synod_proto::timestamp(
-            (clock::wall_time().0 + due::micros(at)).saturating_sub(due::micros(system.log_time())),
-        )
-    };
+fn tracked_job_info(job: &queues::Job, state: JobState, next: Option<Duration>, present: Present) -> JobInfo {
     JobInfo {
         entry: None,
         state: state.into(),
@@ -104,8 +116,11 @@ fn tracked_job_info(
         error: job.error.clone(),
         error_summary: error_text::summary(&job.error).map(str::to_owned),
         worker: job.worker.clone(),
-        start_time: (state == JobState::Leased).then_some(job.started).or(job.died).map(wall),
-        next_time: next.map(wall),
+        start_time: (state == JobState::Leased)
+            .then_some(job.started)
+            .or(job.died)
+            .map(|at| present.timestamp_of(at)),
+        next_time: next.map(|at| present.timestamp_of(at)),
     }
 }
 
@@ -169,9 +184,10 @@ pub(super) async fn job_page(
         },
     };
     selection.range.through = through;
+    let present = Present::read(handle).await?;
     let described = handle.inspect(move |system| {
         let queue = system.queues().all().get(&name).filter(|queue| queue.id == id)?;
-        Some(selection.describe(queue, system, &found, in_stream.as_deref()))
+        Some(selection.describe(queue, system, present, &found, in_stream.as_deref()))
     });
     let described = described.await?.flatten().ok_or_else(|| unknown_queue(&state.name))?;
     let (mut indexes, mut bytes) = (Vec::new(), 0);
