@@ -144,3 +144,31 @@ async fn an_idle_subscriber_keeps_its_consumer_and_finishes_its_command_at_sigte
     assert_eq!(stdout(&subscriber.wait_with_output().unwrap()), "a");
     assert_eq!(position(&client).await, 1);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn admin_commands_take_the_data_directory_and_name_the_leader() {
+    let cluster = Cluster::start_formed(2).await;
+    let leader = cluster.leader().await;
+    let (leader, follower) = (&cluster.members[leader], &cluster.members[1 - leader]);
+    for command in [&["members"][..], &["cluster-history"], &["role"], &["retention", "get"]] {
+        // The option overrides the variable.
+        let mut by_option = binary();
+        by_option
+            .env("SYNOD_SOCKET", "/nowhere")
+            .arg("admin")
+            .args(command)
+            .arg("--data-dir")
+            .arg(&leader.data_dir);
+        assert!(!stdout(&by_option.output().unwrap()).is_empty(), "{command:?}");
+        let by_variable =
+            binary().env("SYNOD_DATA_DIR", &leader.data_dir).arg("admin").args(command).output();
+        assert!(!stdout(&by_variable.unwrap()).is_empty(), "{command:?}");
+    }
+    let id = crate::common::id(follower.status().await.member);
+    let rejected = follower.admin(&["remove", "--member", &id]);
+    assert!(stderr(&rejected).contains(&format!("{} is the leader", leader.name)), "{rejected:?}");
+    assert_eq!(
+        stdout(&leader.admin(&["transfer-leader", "--to", &id])),
+        format!("{} leads\n", follower.name)
+    );
+}

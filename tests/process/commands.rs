@@ -157,7 +157,9 @@ fn dev_injects_faults() {
         assert_eq!(appended, format!("{number}\n"));
     };
     goes_on(0);
-    inject_ok(dir.path(), &["kill", "0"]);
+    // The socket is enough to find the cluster.
+    let killed = binary().env("SYNOD_SOCKET", sockets[1]).args(["dev", "kill", "0"]).output().unwrap();
+    assert!(killed.status.success(), "{killed:?}");
     goes_on(1);
     assert_eq!(inject(dir.path(), &["kill", "0"]).status.code(), Some(1));
     inject_ok(dir.path(), &["start", "0"]);

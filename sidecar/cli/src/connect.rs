@@ -45,7 +45,7 @@ pub(super) struct Socket {
 }
 
 /// Returns an environment variable; an empty one counts as not set.
-fn path_from_env(name: &str) -> Option<PathBuf> {
+pub(super) fn path_from_env(name: &str) -> Option<PathBuf> {
     std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from)
 }
 
@@ -215,6 +215,32 @@ impl DataDir {
         let advice =
             "Name its data directory with --data-dir or SYNOD_DATA_DIR; under `synod dev` that is DIR/dev-0";
         explain(synod_client::wire::error(&status).into(), &self.data_dir.join(ADMIN_SOCKET), advice)
+    }
+}
+
+/// The options of an administrator's command that any client could run. Besides a socket or an endpoint, it takes the data
+/// directory, as the other commands under `admin` do.
+#[derive(Clone, Debug, Args)]
+pub(super) struct OrDataDir<T: Args> {
+    #[command(flatten)]
+    options: T,
+    /// Use the admin socket in this data directory. Default: $SYNOD_DATA_DIR, if no socket or endpoint is given.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["socket", "endpoint"], help_heading = CONNECTION)]
+    data_dir: Option<PathBuf>,
+}
+
+impl<T: Args + AsMut<Member>> OrDataDir<T> {
+    /// Returns the options, with the socket of the data directory if that selects the member.
+    pub(super) fn resolve(mut self) -> T {
+        let target = &mut self.options.as_mut().socket;
+        let has_variable =
+            ["SYNOD_SOCKET", "SYNOD_ENDPOINT"].into_iter().any(|name| path_from_env(name).is_some());
+        let is_selected = target.socket.is_some() || target.endpoint.is_some() || has_variable;
+        let default = path_from_env("SYNOD_DATA_DIR").filter(|_| !is_selected);
+        if let Some(dir) = self.data_dir.or(default) {
+            target.socket = Some(dir.join(ADMIN_SOCKET));
+        }
+        self.options
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::child::Watchdog;
 use crate::escape::escape_bytes;
 use crate::failure::{print_line, print_staleness, print_stderr};
-use crate::output::{print_item, print_response};
+use crate::output::{print_header, print_item, print_response};
 use crate::{Format, status, stop_signal, units};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
@@ -16,6 +16,8 @@ use std::process::Stdio;
 use std::time::Duration;
 use synod_client::{Client, Consistency, LockEvent, LockHolder, LockOptions};
 use synod_proto::v1;
+
+const COLUMNS: [&str; 6] = ["NAME", "TOKEN", "WAITERS", "VALUE", "HOLDER", "WAITING"];
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
@@ -117,7 +119,7 @@ async fn get(client: &Client, name: &str, output: Format) -> anyhow::Result<()> 
     if held.is_none() {
         print_stderr(format_args!("synod: the lock {name} is free"));
     }
-    held.iter().try_for_each(|lock| print(lock, output))
+    print_all(held.as_slice(), output)
 }
 
 async fn release(client: &Client, name: &str, token: u64, output: Format) -> anyhow::Result<()> {
@@ -175,12 +177,13 @@ async fn list(client: &Client, prefix: &str, output: Format) -> anyhow::Result<(
     if held.is_empty() && output == Format::Text {
         print_stderr(format_args!("synod: no {}lock is held", if prefix.is_empty() { "" } else { "such " }));
     }
-    held.iter().try_for_each(|lock| print(lock, output))
+    print_all(&held, output)
 }
 
 async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<()> {
     // A watch waits out any outage, so a wrong socket must fail here.
     client.locks_with_prefix(prefix, Consistency::Linearizable).await?;
+    print_header(output, &COLUMNS)?;
     let print_ended = |name: &String| match output {
         Format::Text => print_line(format_args!("{name}\t0\t0\t\t")),
         Format::Json => {
@@ -233,6 +236,13 @@ async fn watch(client: &Client, prefix: &str, output: Format) -> anyhow::Result<
 fn lock_message(lock: &LockHolder) -> v1::Lock {
     let LockHolder { name, token, holder, value, ttl, waiters, waiter_ids, .. } = lock.clone();
     v1::Lock { name, token, holder, value, ttl: Some(synod_proto::duration(ttl)), waiters, waiter_ids }
+}
+
+fn print_all(locks: &[LockHolder], output: Format) -> anyhow::Result<()> {
+    if !locks.is_empty() {
+        print_header(output, &COLUMNS)?;
+    }
+    locks.iter().try_for_each(|lock| print(lock, output))
 }
 
 fn print(lock: &LockHolder, output: Format) -> anyhow::Result<()> {

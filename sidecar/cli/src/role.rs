@@ -20,6 +20,12 @@ pub(super) struct Options {
     output: Format,
 }
 
+impl AsMut<Member> for Options {
+    fn as_mut(&mut self) -> &mut Member {
+        &mut self.member
+    }
+}
+
 /// A member's role.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Role {

@@ -29,6 +29,12 @@ pub(super) struct Options {
     pub(super) output: Format,
 }
 
+impl AsMut<Member> for Options {
+    fn as_mut(&mut self) -> &mut Member {
+        &mut self.member
+    }
+}
+
 impl Options {
     /// Runs a command with a client, and adds advice to its error.
     pub(super) async fn with_client(
@@ -173,7 +179,7 @@ fn sorted_members(configuration: Option<&Configuration>) -> Vec<&ConfiguredMembe
     members
 }
 
-fn name_of(status: &StatusResponse, id: u64) -> String {
+pub(super) fn name_of(status: &StatusResponse, id: u64) -> String {
     let found = sorted_members(status.configuration.as_ref()).into_iter().find(|member| member.member == id);
     found.map_or_else(|| MemberId(id).to_string(), |member| member.name.clone())
 }

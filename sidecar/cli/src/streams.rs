@@ -2,7 +2,7 @@
 
 use crate::Format;
 use crate::failure::print_line;
-use crate::output::{print_change, print_item};
+use crate::output::{print_change, print_header, print_item};
 use crate::status::Options;
 use clap::Subcommand;
 use clap::builder::NonEmptyStringValueParser;
@@ -73,9 +73,13 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
 
 async fn list(mut request: ListOptions, options: &Options) -> anyhow::Result<()> {
     let (client, mut left) = (options.member.client()?, request.limit.unwrap_or(usize::MAX));
+    let mut is_first_page = true;
     loop {
         request.limit = Some(left.min(PAGE_STREAMS));
         let page = client.streams(request.clone()).await.map_err(|error| options.member.explain(error))?;
+        if std::mem::take(&mut is_first_page) {
+            print_header(options.output, &["NAME", "VERSION", "TIME"])?;
+        }
         for StreamInfo { name, version, time, .. } in &page {
             let message =
                 v1::StreamInfo { name: name.clone(), version: *version, time: time.map(Into::into) };

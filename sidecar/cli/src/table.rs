@@ -3,7 +3,7 @@
 use crate::Format;
 use crate::escape::escape_bytes;
 use crate::failure::{print_done, print_line, print_staleness};
-use crate::output::print_item;
+use crate::output::{print_header, print_item, print_value};
 use crate::status::Options;
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
@@ -12,6 +12,8 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use synod_client::{Client, Consistency, Row, RowChange, TableEvent};
 use synod_proto::v1;
+
+const COLUMNS: [&str; 3] = ["KEY", "VERSION", "VALUE"];
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Target {
@@ -44,6 +46,8 @@ pub(super) struct Change {
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
     /// Print a row's value; as JSON, also its version. Fails if there is no such row.
+    ///
+    /// A pipe or a file gets the value's bytes and a line end. On a terminal, invisible characters are escaped.
     Get {
         #[command(flatten)]
         target: Target,
@@ -95,24 +99,21 @@ async fn execute(client: &Client, target: &Target, command: &Command) -> anyhow:
                 .get(key)
                 .await?
                 .with_context(|| format!("the table {} has no row {key:?}", target.table))?;
-            if output == Format::Text {
-                print_line(escape_bytes(&row.value))
-            } else {
-                print_row(&row, output)
-            }
+            if output == Format::Text { print_value(&row.value) } else { print_row(&row, output) }
         }
         Command::Put { change, value } => {
             print_version(table.put(&change.key, value.clone(), change.expected).await?)
         }
         Command::Delete(change) => print_version(table.delete(&change.key, change.expected).await?),
-        Command::List(Rows { prefix, .. }) => table
-            .list(prefix.as_deref().unwrap_or_default())
-            .await?
-            .iter()
-            .try_for_each(|row| print_row(row, output)),
+        Command::List(Rows { prefix, .. }) => {
+            let rows = table.list(prefix.as_deref().unwrap_or_default()).await?;
+            print_header(output, &COLUMNS)?;
+            rows.iter().try_for_each(|row| print_row(row, output))
+        }
         Command::Watch { after, rows: Rows { prefix, .. } } => {
             // A watch waits out any outage, so a wrong socket must fail here.
             client.tail(Consistency::Linearizable).await?;
+            print_header(output, &COLUMNS)?;
             let (mut events, mut keys) =
                 (table.watch_after(prefix.as_deref().unwrap_or_default(), *after), BTreeSet::new());
             while let Some(update) = events.try_next().await? {

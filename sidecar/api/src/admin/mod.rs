@@ -26,6 +26,7 @@ use synod_log::state_machine::Reply;
 use synod_log::value::Operation;
 use synod_member::failure;
 use synod_member::maintenance::recovery::{ApprovedRecovery, Recovery, Rejected, Survivor};
+use synod_member::replica::driver::RequestError;
 use synod_member::replica::shared::Shared;
 use synod_member::transport::Context;
 use synod_member::transport::wire;
@@ -179,8 +180,19 @@ impl AdminService {
     }
 
     async fn execute(&self, command: AdminCommand, deadline: Instant) -> Result<AdminOutcome, Status> {
-        let outcome = self.shared.handle().admin(command, deadline).await;
-        outcome.map_err(|error| Status::from(failure::request_error(&error)))
+        let handle = self.shared.handle();
+        let error = match handle.admin(command, deadline).await {
+            Ok(outcome) => return Ok(outcome),
+            Err(error) => error,
+        };
+        let mut failure = failure::request_error(&error);
+        // The core's rejection has only the leader's id, but an administrator finds a member by its name.
+        if let RequestError::Rejected(Rejection::NotLeader { leader }) = error
+            && let Ok(report) = handle.status().await
+        {
+            failure.message = format!("{} is the leader: send the request there", report.name_of(leader));
+        }
+        Err(failure.into())
     }
 
     async fn change(

@@ -80,7 +80,9 @@ impl Supervisor {
         if left_cluster.is_some() && left_cluster == report.status.cluster {
             return match report.status.leader {
                 None => Ok(()),
-                Some(leader) => Err(format!("{} leads that cluster: it has a quorum", leader.member)),
+                Some(leader) => {
+                    Err(format!("{} leads that cluster: it has a quorum", report.name_of(leader.member)))
+                }
             };
         }
         match report.status.state {

@@ -361,11 +361,11 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
 }
 
 async fn transfer_leadership(options: TransferLeader) -> anyhow::Result<()> {
-    let cluster_id = status(&options.data_dir).await?.cluster_id;
-    let request = TransferLeaderRequest { cluster_id, to: options.to };
+    let current = status(&options.data_dir).await?;
+    let request = TransferLeaderRequest { cluster_id: current.cluster_id.clone(), to: options.to };
     let response =
         options.data_dir.admin()?.transfer_leader(request).await.map_err(|s| options.data_dir.explain(s))?;
-    print_done(format_args!("{} leads", MemberId(response.into_inner().leader)))
+    print_done(format_args!("{} leads", crate::status::name_of(&current, response.into_inner().leader)))
 }
 
 /// Shows what is in force; with anything to change, changes that first.

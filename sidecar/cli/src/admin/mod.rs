@@ -2,6 +2,7 @@
 
 mod cluster;
 
+use crate::connect::OrDataDir;
 use crate::{
     admin_request, backup, demotion, erasure, export, grants, offline, purge, recover, retention, role,
     status, tiering, wait,
@@ -12,11 +13,11 @@ use std::io::Write;
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// List the members of the cluster.
-    Members(status::Options),
+    Members(OrDataDir<status::Options>),
     /// List all configurations and leaderships so far.
-    ClusterHistory(status::Options),
+    ClusterHistory(OrDataDir<status::Options>),
     /// Print whether this member leads, and the fencing epoch that its application appends with.
-    Role(role::Options),
+    Role(OrDataDir<role::Options>),
     /// Show, try out and set how long entries are kept.
     #[command(subcommand)]
     Retention(retention::Command),
@@ -67,9 +68,9 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Members(options) => status::members(options).await,
-        Command::ClusterHistory(options) => status::history(options).await,
-        Command::Role(options) => role::run(options).await,
+        Command::Members(options) => status::members(options.resolve()).await,
+        Command::ClusterHistory(options) => status::history(options.resolve()).await,
+        Command::Role(options) => role::run(options.resolve()).await,
         Command::Retention(command) => retention::run(command).await,
         Command::Tiering(command) => tiering::run(command).await,
         Command::Purge(options) => purge::run(options).await,

@@ -11,7 +11,7 @@ mod ui;
 
 use super::failure::{print_line, print_stderr};
 use super::stop_signal;
-use crate::connect::DataDir;
+use crate::connect::{DataDir, path_from_env};
 use crate::logging::{LogFormat, start_logging};
 use crate::{Format, admin_request, retention, tiering};
 use anyhow::{Context, bail};
@@ -44,7 +44,7 @@ pub(super) struct Options {
     #[arg(long, value_name = "N", value_parser = replicas_parser())]
     replicas: Option<u8>,
     /// Keep the data in this directory, and reuse the data that it contains. By default the data is deleted at the end.
-    /// For a fault: the directory of the running cluster.
+    /// For a fault: the directory of the running cluster, by default that of $SYNOD_SOCKET.
     #[arg(long, env = "SYNOD_DEV_DIR", global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Stop when the process that started this one has ended, such as a test that was killed.
@@ -174,11 +174,20 @@ fn parse_delay(text: &str) -> Result<Duration, String> {
 pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     match options.fault {
         Some(fault) => {
-            let dir = options.dir.context("select the cluster with --dir DIR, as printed by `synod dev`")?;
+            let dir = options
+                .dir
+                .or_else(dir_of_socket)
+                .context("select the cluster with --dir DIR or SYNOD_SOCKET, as printed by `synod dev`")?;
             control::call(&dir.join(CONTROL_SOCKET), fault).await
         }
         None => serve(options).await,
     }
+}
+
+/// The directory of the dev cluster that has the socket in `SYNOD_SOCKET`.
+fn dir_of_socket() -> Option<PathBuf> {
+    let socket = path_from_env("SYNOD_SOCKET")?;
+    synod_client::socket_path(&socket).parent().map(Path::to_owned)
 }
 
 async fn serve(options: Options) -> anyhow::Result<()> {

@@ -3,7 +3,7 @@
 pub(crate) mod file;
 
 use crate::admin_request::{Options, long_timeout};
-use crate::connect::print_json;
+use crate::connect::{OrDataDir, print_json};
 use crate::failure::{print_done, print_line};
 use crate::output::print_response;
 use crate::{Format, status};
@@ -27,7 +27,7 @@ const EXAMPLE: &str = "Example of a file:
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum Command {
     /// Print the retention, in the format that `set` reads.
-    Get(status::Options),
+    Get(OrDataDir<status::Options>),
     /// Count the entries that a file's retention would remove now. It reads the whole log, and changes nothing.
     #[command(mut_arg("timeout", long_timeout), after_help = EXAMPLE)]
     Plan {
@@ -54,7 +54,7 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::Get(options) => show(&options).await,
+        Command::Get(options) => show(&options.resolve()).await,
         Command::Plan { file, options } => {
             let retention = file::read(&file)?;
             print_plan(&plan(&retention, &options).await?, &retention, options.output)

@@ -43,9 +43,9 @@ pub enum Rejected {
     /// This member is not listed among the survivors.
     #[error("{0} is not among the survivors: it has to be, since its disk would hold the new log")]
     NotListed(MemberId),
-    /// There is a leader.
+    /// There is a leader, with this name.
     #[error("{0} leads the log: there is a quorum, and nothing has to be recovered")]
-    HasLeader(MemberId),
+    HasLeader(String),
     /// A member that is declared lost is still connected.
     #[error(
         "{0} is connected: name it among the survivors, or what only it has would be lost. If it is quarantined, destroy its \
@@ -351,15 +351,17 @@ impl Recovery {
     ) -> Result<RecoveryPlan, Rejected> {
         let context = &self.0.context;
         let handle = context.shared.handle();
-        let StatusReport { status, configuration, .. } = handle.status().await?;
+        let report = handle.status().await?;
+        let leader = report.status.leader.map(|ballot| report.name_of(ballot.member));
+        let StatusReport { status, configuration, .. } = report;
         if status.cluster != Some(cluster) {
             return Err(Rejected::OtherCluster(cluster));
         }
         if !survivors.contains(&status.member) {
             return Err(Rejected::NotListed(status.member));
         }
-        if let Some(leader) = status.leader {
-            return Err(Rejected::HasLeader(leader.member));
+        if let Some(leader) = leader {
+            return Err(Rejected::HasLeader(leader));
         }
         let reader = handle.reader();
         let (own, view, intact_through) = run_blocking(move || disks::read_own_disk(&reader)).await?;
