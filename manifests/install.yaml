@@ -86,11 +86,13 @@ spec:
                     description: |-
                       How long a new CA is published to clients before the members use it, such as 3m. The default covers the kubelet's
                       refresh of mounted ConfigMaps. Raise it if you copy the CA to clients yourself. Edit: reversible.
-                    maxLength: 16
+                    maxLength: 32
                     type: string
                     x-kubernetes-validations:
-                    - message: access.caRotationDelay must be a duration in s, m or h, such as 3m, and at most 720h
-                      rule: self.matches('^[0-9]{1,6}(s|m|h)$') && duration(self) <= duration('720h')
+                    - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                      rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                    - message: access.caRotationDelay must be at most 30d
+                      rule: '!self.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || duration(self) <= duration(''720h'')'
                   external:
                     description: A Service named NAME-external for the client port. None by default.
                     nullable: true
@@ -213,12 +215,14 @@ spec:
                               description: |-
                                 How long the grant may hold back retention, such as 24h, and at least 10m. After that the log is trimmed, and its
                                 consumers get COMPACTED. Unlimited by default. Edit: delayed by the grace period.
-                              maxLength: 8
+                              maxLength: 32
                               nullable: true
                               type: string
                               x-kubernetes-validations:
-                              - message: quota.retentionHold must be a duration in s, m or h, such as 24h, and at least 10m, so that an alert can fire first
-                                rule: self.matches('^[0-9]{1,6}(s|m|h)$') && duration(self) >= duration('10m')
+                              - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                                rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                              - message: quota.retentionHold must be at least 10m, so that an alert can fire first
+                                rule: '!self.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || duration(self) >= duration(''10m'')'
                             rowsPercent:
                               description: |-
                                 The grant's share of each table of the log, such as that of sessions, in percent of the rows that others leave free.
@@ -411,19 +415,25 @@ spec:
                   interval:
                     default: 5s
                     description: 'Longest time that an acknowledged entry waits for its upload, 100ms to 1h: about as much is lost with all volumes. Edit: reversible.'
-                    maxLength: 16
+                    maxLength: 32
                     type: string
                     x-kubernetes-validations:
+                    - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                      rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
                     - message: backup.interval must be a duration from 100ms to 1h, such as 5s
-                      rule: self.matches('^[0-9]{1,7}(ms|s|m|h)$') && duration(self) >= duration('100ms') && duration(self) <= duration('1h')
+                      rule: '!self.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || duration(self) >= duration(''100ms'') && duration(self) <= duration(''1h'')'
                   keep:
-                    description: 'How far back the log can be restored, such as 30d. By default, nothing expires. Edit: delayed by the grace period.'
-                    maxLength: 16
+                    description: 'How far back the log can be restored, such as 30d; rounded up to whole hours. By default, nothing expires. Edit: delayed by the grace period.'
+                    maxLength: 32
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: backup.keep must be a number of hours or days, such as 30d; leave it out to keep everything
-                      rule: self.matches('^[1-9][0-9]{0,4}(h|d)$')
+                    - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                      rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                    - message: must be more than zero; leave it out for the default
+                      rule: self.matches('[1-9]')
+                    - message: backup.keep must be at least 1h, such as 30d; leave it out to keep everything
+                      rule: '!self.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || duration(self) >= duration(''1h'')'
                   kmsKeyId:
                     description: 'S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket''s setting applies. Edit: reversible.'
                     maxLength: 2048
@@ -500,25 +510,25 @@ spec:
                   heartbeat:
                     default: 100ms
                     description: 'Time between the leader''s heartbeats, such as 100ms; at least 20ms. Edit: reversible.'
-                    maxLength: 16
+                    maxLength: 32
                     type: string
                     x-kubernetes-validations:
-                    - message: election.heartbeat must be a duration in ms or s, such as 100ms
-                      rule: self.matches('^[0-9]{1,5}(ms|s)$')
+                    - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                      rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
                   timeout:
                     default: 1s
                     description: 'Time without a heartbeat before an election, such as 1s; at least ten heartbeats, at most 60s. Edit: reversible.'
-                    maxLength: 16
+                    maxLength: 32
                     type: string
                     x-kubernetes-validations:
-                    - message: election.timeout must be a duration in ms or s, such as 1s
-                      rule: self.matches('^[0-9]{1,5}(ms|s)$')
+                    - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                      rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
                 type: object
                 x-kubernetes-validations:
                 - message: election.timeout must be at least ten times election.heartbeat, or a slow disk causes elections
-                  rule: duration(self.timeout) >= duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat)
+                  rule: '!self.heartbeat.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || !self.timeout.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || duration(self.timeout) >= duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat)'
                 - message: election.heartbeat must be at least 20ms and election.timeout at most 60s
-                  rule: duration(self.heartbeat) >= duration('20ms') && duration(self.timeout) <= duration('60s')
+                  rule: '!self.heartbeat.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || !self.timeout.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || duration(self.heartbeat) >= duration(''20ms'') && duration(self.timeout) <= duration(''60s'')'
               history:
                 description: Where older entries are stored; on every volume by default. A change needs no restart.
                 nullable: true
@@ -649,10 +659,14 @@ spec:
                       type: boolean
                     backoff:
                       description: 'The delay after the first failed attempt, doubled after each further one; 1s by default. Edit: reversible.'
-                      maxLength: 16
+                      maxLength: 32
                       nullable: true
-                      pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
+                      x-kubernetes-validations:
+                      - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                        rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                      - message: must be more than zero; leave it out for the default
+                        rule: self.matches('[1-9]')
                     categories:
                       description: 'A job is in a stream of each of these categories, such as `order`. A change applies like one of `tags`. Edit: may need a confirmation.'
                       items:
@@ -663,10 +677,14 @@ spec:
                       type: array
                     deadLetterTtl:
                       description: 'A dead letter is removed at this age, 1s to 365d; by default it is kept. It needs format level 12, and `onDeadLetter: Continue`. Edit: reversible.'
-                      maxLength: 16
+                      maxLength: 32
                       nullable: true
-                      pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
+                      x-kubernetes-validations:
+                      - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                        rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                      - message: must be more than zero; leave it out for the default
+                        rule: self.matches('[1-9]')
                     deadLetterType:
                       description: 'When a job becomes a dead letter, an entry of this type is appended to its streams. Edit: reversible.'
                       maxLength: 255
@@ -675,10 +693,14 @@ spec:
                       type: string
                     lease:
                       description: 'How long a job stays with a worker that has stopped responding, 1s to 24h; 30s by default. Edit: reversible.'
-                      maxLength: 16
+                      maxLength: 32
                       nullable: true
-                      pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
+                      x-kubernetes-validations:
+                      - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                        rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                      - message: must be more than zero; leave it out for the default
+                        rule: self.matches('[1-9]')
                     maxAttempts:
                       description: 'A job becomes a dead letter when this many attempts have failed; 30 by default. Edit: reversible.'
                       format: int32
@@ -688,10 +710,14 @@ spec:
                       type: integer
                     maxBackoff:
                       description: 'The longest such delay, up to 24h; 10m by default. Edit: reversible.'
-                      maxLength: 16
+                      maxLength: 32
                       nullable: true
-                      pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
+                      x-kubernetes-validations:
+                      - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                        rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                      - message: must be more than zero; leave it out for the default
+                        rule: self.matches('[1-9]')
                     maxDeadLetters:
                       description: 'With this many dead letters the queue takes no new jobs; 65536 by default. Edit: reversible.'
                       format: int32
@@ -780,10 +806,14 @@ spec:
                       type: array
                     timeout:
                       description: 'The longest run of one attempt, 1s to 30d; 1h by default. Edit: reversible.'
-                      maxLength: 16
+                      maxLength: 32
                       nullable: true
-                      pattern: ^[1-9][0-9]{0,8}(ms|s|m|h|d)$
                       type: string
+                      x-kubernetes-validations:
+                      - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                        rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                      - message: must be more than zero; leave it out for the default
+                        rule: self.matches('[1-9]')
                     types:
                       description: 'A job has one of these types. An added type applies to the entries that are appended after the edit, even if it has to wait. Edit: may need a confirmation.'
                       items:
@@ -1003,26 +1033,28 @@ spec:
                 properties:
                   deduplicationWindow:
                     description: 'Entries with an idempotency key are kept for at least this long, so that retries are recognized; 10m by default. Edit: delayed by the grace period.'
-                    maxLength: 16
+                    maxLength: 32
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: retention.deduplicationWindow must be a duration in ms, s, m, h or d, such as 10m
-                      rule: self.matches('^[0-9]{1,9}(ms|s|m|h|d)$')
+                    - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                      rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
                   gracePeriod:
                     description: 'How long a stricter retention and other delayed changes wait, so that a mistake can be reverted; 1h by default. Edit: delayed by the grace period.'
-                    maxLength: 16
-                    nullable: true
-                    pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
-                    type: string
-                  maxAge:
-                    description: 'Age up to which entries are kept, such as 7d. Edit: delayed by the grace period.'
-                    maxLength: 16
+                    maxLength: 32
                     nullable: true
                     type: string
                     x-kubernetes-validations:
-                    - message: retention.maxAge must be a duration in ms, s, m, h or d, such as 7d
-                      rule: self.matches('^[0-9]{1,9}(ms|s|m|h|d)$')
+                    - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                      rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                  maxAge:
+                    description: 'Age up to which entries are kept, such as 7d. Edit: delayed by the grace period.'
+                    maxLength: 32
+                    nullable: true
+                    type: string
+                    x-kubernetes-validations:
+                    - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                      rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
                   maxBytes:
                     description: 'Size of the entries to keep, such as 10Gi. Edit: delayed by the grace period.'
                     maxLength: 32
@@ -1039,10 +1071,12 @@ spec:
                     type: integer
                   purgeWithin:
                     description: 'The time within which the bytes of deleted streams leave every volume; 7d by default. Edit: reversible.'
-                    maxLength: 16
+                    maxLength: 32
                     nullable: true
-                    pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
                     type: string
+                    x-kubernetes-validations:
+                    - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                      rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
                   rules:
                     description: Rules by type and by category. That of an entry's type decides; otherwise it lives as long as its longest-lived stream.
                     items:
@@ -1068,16 +1102,20 @@ spec:
                           type: integer
                         maxAge:
                           description: 'Keeps each entry for this long, such as 7d. Edit: delayed by the grace period.'
-                          maxLength: 16
+                          maxLength: 32
                           nullable: true
-                          pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
                           type: string
+                          x-kubernetes-validations:
+                          - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                            rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
                         maxIdle:
                           description: 'Keeps a whole stream for this long after its last entry, such as 24h. Edit: delayed by the grace period.'
-                          maxLength: 16
+                          maxLength: 32
                           nullable: true
-                          pattern: ^[0-9]{1,9}(ms|s|m|h|d)$
                           type: string
+                          x-kubernetes-validations:
+                          - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                            rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
                         truncate:
                           description: 'Puts the category under the default retention; without a category, all streams that have no other rule. Edit: delayed by the grace period.'
                           nullable: true
@@ -1255,12 +1293,14 @@ spec:
                     properties:
                       every:
                         description: 'Time between two scans, such as 24h. By default 6h. Edit: reversible.'
-                        maxLength: 10
+                        maxLength: 32
                         nullable: true
                         type: string
                         x-kubernetes-validations:
-                        - message: sidecar.scrub.every must be a duration in s, m or h, such as 6h
-                          rule: self.matches('^[1-9][0-9]{0,5}(s|m|h)$')
+                        - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                          rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                        - message: must be more than zero; leave it out for the default
+                          rule: self.matches('[1-9]')
                       rate:
                         description: 'Maximum bytes per second that a scan reads, such as 64Mi. By default 16Mi. Edit: reversible.'
                         maxLength: 32
@@ -1361,9 +1401,11 @@ spec:
                       after:
                         default: 5m
                         description: 'How long its node must have been gone, such as 5m. Edit: reversible.'
-                        maxLength: 10
-                        pattern: ^[0-9]{1,6}(s|m|h)$
+                        maxLength: 32
                         type: string
+                        x-kubernetes-validations:
+                        - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                          rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
                       policy:
                         default: NodeGone
                         description: 'Who decides that it is lost. Edit: reversible.'
@@ -1987,19 +2029,25 @@ spec:
                       interval:
                         default: 5s
                         description: 'Longest time that an acknowledged entry waits for its upload, 100ms to 1h: about as much is lost with all volumes.'
-                        maxLength: 16
+                        maxLength: 32
                         type: string
                         x-kubernetes-validations:
+                        - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                          rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
                         - message: backup.interval must be a duration from 100ms to 1h, such as 5s
-                          rule: self.matches('^[0-9]{1,7}(ms|s|m|h)$') && duration(self) >= duration('100ms') && duration(self) <= duration('1h')
+                          rule: '!self.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || duration(self) >= duration(''100ms'') && duration(self) <= duration(''1h'')'
                       keep:
-                        description: How far back the log can be restored, such as 30d. By default, nothing expires.
-                        maxLength: 16
+                        description: How far back the log can be restored, such as 30d; rounded up to whole hours. By default, nothing expires.
+                        maxLength: 32
                         nullable: true
                         type: string
                         x-kubernetes-validations:
-                        - message: backup.keep must be a number of hours or days, such as 30d; leave it out to keep everything
-                          rule: self.matches('^[1-9][0-9]{0,4}(h|d)$')
+                        - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                          rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                        - message: must be more than zero; leave it out for the default
+                          rule: self.matches('[1-9]')
+                        - message: backup.keep must be at least 1h, such as 30d; leave it out to keep everything
+                          rule: '!self.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || duration(self) >= duration(''1h'')'
                       kmsKeyId:
                         description: 'S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket''s setting applies.'
                         maxLength: 2048

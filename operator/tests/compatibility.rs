@@ -15,6 +15,17 @@ const WEAKENED: [(&str, &str); 2] = [
     ("(v.name != 'data' && !v.name.startsWith('synod-'))", "!v.name.startsWith('synod-')"),
 ];
 
+/// The patterns that durations had in the last release, of which today's grammar is a superset.
+const OLD_DURATIONS: [&str; 7] = [
+    "^[0-9]{1,5}(ms|s)$",
+    "^[0-9]{1,6}(s|m|h)$",
+    "^[0-9]{1,7}(ms|s|m|h)$",
+    "^[0-9]{1,9}(ms|s|m|h|d)$",
+    "^[1-9][0-9]{0,4}(h|d)$",
+    "^[1-9][0-9]{0,5}(s|m|h)$",
+    "^[1-9][0-9]{0,8}(ms|s|m|h|d)$",
+];
+
 fn parse(text: &str) -> Vec<Value> {
     let documents = serde_yaml::Deserializer::from_str(text);
     documents.map(|document| Value::deserialize(document).unwrap()).filter(Value::is_object).collect()
@@ -42,12 +53,39 @@ fn weakened(rule: &str) -> String {
     WEAKENED.iter().fold(rule.to_owned(), |rule, (old, new)| rule.replace(old, new))
 }
 
+/// Whether a rule for durations follows from the old schema's pattern or rules.
+fn is_implied_duration_rule(rule: &str, old: &Value) -> bool {
+    let known = Vec::from_iter(
+        items(&old["x-kubernetes-validations"]).iter().filter_map(|known| known["rule"].as_str()),
+    );
+    let pattern = OLD_DURATIONS.into_iter().find(|pattern| {
+        old["pattern"] == *pattern
+            || known.iter().any(|known| known.starts_with(&format!("self.matches('{pattern}')")))
+    });
+    // Bounds now apply only to the durations that CEL can compute with.
+    if let Some((_, bounds)) = rule.rsplit_once("(ms|s|m|h))+$') || ") {
+        let as_before = pattern.map(|pattern| format!("self.matches('{pattern}') && {bounds}"));
+        return known.contains(&as_before.as_deref().unwrap_or(bounds))
+            || (pattern == Some("^[1-9][0-9]{0,4}(h|d)$") && bounds == "duration(self) >= duration('1h')");
+    }
+    let Some(pattern) = pattern else { return false };
+    if rule == "self.matches('[1-9]')" {
+        return pattern.starts_with("^[1-9]");
+    }
+    let grammar = rule.strip_prefix("self.matches('").and_then(|rest| rest.strip_suffix("')"));
+    let Some(Ok(grammar)) = grammar.map(regex::Regex::new) else { return false };
+    let numbers = ["0", "1", "007", "999999999"];
+    numbers.iter().all(|number| {
+        ["ms", "s", "m", "h", "d"].iter().all(|unit| grammar.is_match(&format!("{number}{unit}")))
+    })
+}
+
 /// Whether a validation rule holds for every old object: it is an old rule, perhaps [weakened](WEAKENED), or begins with
 /// `!has(self.FIELD) ||` for a new field without a default.
 fn is_compatible_rule(rule: &Value, old: &Value, new: &Value) -> bool {
     let text = rule["rule"].as_str().unwrap_or_default();
     let mut known = items(&old["x-kubernetes-validations"]).iter().filter_map(|known| known["rule"].as_str());
-    if known.any(|known| known == text || weakened(known) == text) {
+    if known.any(|known| known == text || weakened(known) == text) || is_implied_duration_rule(text, old) {
         return true;
     }
     let Some((field, rest)) = text.strip_prefix("!has(self.").and_then(|text| text.split_once(") ||")) else {
@@ -182,6 +220,19 @@ fn a_schema_may_widen_but_not_narrow() {
     for (wide, narrow) in wide_and_narrow {
         assert_eq!(count_changes(&narrow, &wide), 0, "{narrow} to {wide}");
         assert_eq!(count_changes(&wide, &narrow), 1, "{wide} to {narrow}");
+    }
+}
+
+#[test]
+fn a_duration_must_not_gain_a_bound() {
+    let old = json!({ "pattern": "^[0-9]{1,6}(s|m|h)$" });
+    let bound = "!self.matches('^([0-9]+(ms|s|m|h))+$') || duration(self) >= duration('1h')";
+    for rule in ["self.matches('[1-9]')", "self.matches('^[0-9]+s$')", bound] {
+        assert_eq!(
+            count_changes(&old, &json!({ "x-kubernetes-validations": [{ "rule": rule }] })),
+            1,
+            "{rule}"
+        );
     }
 }
 

@@ -39,6 +39,7 @@ mod read_model;
 mod read_stream;
 mod recovery;
 mod remote;
+mod saved_files;
 mod scrub;
 mod sdk;
 mod shared_reads;

@@ -85,7 +85,7 @@ impl Inject {
     /// Runs the command. Nothing in the cluster is changed.
     pub(super) fn run(&self) -> Result<String, PluginError> {
         let local = Kubectl::default();
-        let input = (self.file == "-").then(|| std::io::read_to_string(std::io::stdin())).transpose()?;
+        let input = (self.file == "-").then(|| synod_input::text::read(std::io::stdin())).transpose()?;
         let parsed = local
             .run_with_input(&[&CONVERT[..], &["-f", &self.file, "-o", "json"]].concat(), input.as_deref())?;
         let mut objects: Vec<Value> =

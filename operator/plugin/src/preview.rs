@@ -94,7 +94,7 @@ impl Preview {
 
     /// The PaxosClusters in the file. kubectl parses it, because the YAML of Kubernetes has its own rules.
     fn manifests(&self) -> Result<Vec<Value>, PluginError> {
-        let input = (self.filename == "-").then(|| std::io::read_to_string(std::io::stdin())).transpose()?;
+        let input = (self.filename == "-").then(|| synod_input::text::read(std::io::stdin())).transpose()?;
         let arguments = [&CONVERT[..], &["-f", &self.filename, "-o", "json"]].concat();
         let text = Kubectl::default().run_with_input(&arguments, input.as_deref())?;
         let mut objects: Vec<Value> =

@@ -6,6 +6,8 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::duration;
+
 /// The name by which the access file refers to the API server as an issuer.
 pub const KUBERNETES_ISSUER: &str = "kubernetes";
 
@@ -36,9 +38,9 @@ pub struct RemoteAccess {
     /// How long a new CA is published to clients before the members use it, such as 3m. The default covers the kubelet's
     /// refresh of mounted ConfigMaps. Raise it if you copy the CA to clients yourself.
     #[serde(default = "default_ca_rotation_delay")]
-    #[schemars(length(max = 16))]
-    #[x_kube(validation = Rule::new("self.matches('^[0-9]{1,6}(s|m|h)$') && duration(self) <= duration('720h')").message(
-        "access.caRotationDelay must be a duration in s, m or h, such as 3m, and at most 720h"
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any(), validation = duration::bounds(&["self"], "duration(self) <= duration('720h')").message(
+        "access.caRotationDelay must be at most 30d"
     ))]
     pub ca_rotation_delay: String,
 }
@@ -133,9 +135,9 @@ pub struct Quota {
     /// How long the grant may hold back retention, such as 24h, and at least 10m. After that the log is trimmed, and its
     /// consumers get COMPACTED. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 8))]
-    #[x_kube(validation = Rule::new("self.matches('^[0-9]{1,6}(s|m|h)$') && duration(self) >= duration('10m')").message(
-        "quota.retentionHold must be a duration in s, m or h, such as 24h, and at least 10m, so that an alert can fire first"
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any(), validation = duration::bounds(&["self"], "duration(self) >= duration('10m')").message(
+        "quota.retentionHold must be at least 10m, so that an alert can fire first"
     ))]
     pub retention_hold: Option<String>,
 }

@@ -5,6 +5,8 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::duration;
+
 /// Continuous backup to object storage.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -24,17 +26,18 @@ pub struct Backup {
 
     /// Longest time that an acknowledged entry waits for its upload, 100ms to 1h: about as much is lost with all volumes.
     #[serde(default = "default_interval")]
-    #[schemars(length(max = 16))]
-    #[x_kube(validation = Rule::new(
-        "self.matches('^[0-9]{1,7}(ms|s|m|h)$') && duration(self) >= duration('100ms') && duration(self) <= duration('1h')"
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any(), validation = duration::bounds(
+        &["self"], "duration(self) >= duration('100ms') && duration(self) <= duration('1h')"
     ).message("backup.interval must be a duration from 100ms to 1h, such as 5s"))]
     pub interval: String,
 
-    /// How far back the log can be restored, such as 30d. By default, nothing expires.
+    /// How far back the log can be restored, such as 30d; rounded up to whole hours. By default, nothing expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16))]
-    #[x_kube(validation = Rule::new("self.matches('^[1-9][0-9]{0,4}(h|d)$')").message(
-        "backup.keep must be a number of hours or days, such as 30d; leave it out to keep everything"
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any(), validation = duration::nonzero())]
+    #[x_kube(validation = duration::bounds(&["self"], "duration(self) >= duration('1h')").message(
+        "backup.keep must be at least 1h, such as 30d; leave it out to keep everything"
     ))]
     pub keep: Option<String>,
 

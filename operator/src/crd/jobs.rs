@@ -7,6 +7,8 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::duration;
+
 /// A work queue. It needs `types`, `tags` or `categories`, or else `allEntries`.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -65,12 +67,14 @@ pub struct Queue {
 
     /// How long a job stays with a worker that has stopped responding, 1s to 24h; 30s by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any(), validation = duration::nonzero())]
     pub lease: Option<String>,
 
     /// The longest run of one attempt, 1s to 30d; 1h by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any(), validation = duration::nonzero())]
     pub timeout: Option<String>,
 
     /// A job becomes a dead letter when this many attempts have failed; 30 by default.
@@ -80,12 +84,14 @@ pub struct Queue {
 
     /// The delay after the first failed attempt, doubled after each further one; 1s by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any(), validation = duration::nonzero())]
     pub backoff: Option<String>,
 
     /// The longest such delay, up to 24h; 10m by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any(), validation = duration::nonzero())]
     pub max_backoff: Option<String>,
 
     /// How many jobs all workers together may run at once; no limit by default.
@@ -110,7 +116,8 @@ pub struct Queue {
 
     /// A dead letter is removed at this age, 1s to 365d; by default it is kept. It needs format level 12, and `onDeadLetter: Continue`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16), regex(pattern = r"^[1-9][0-9]{0,8}(ms|s|m|h|d)$"))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any(), validation = duration::nonzero())]
     pub dead_letter_ttl: Option<String>,
 }
 

@@ -13,6 +13,7 @@ mod access;
 mod backup;
 mod changes;
 mod classes;
+mod duration;
 mod history;
 mod jobs;
 mod machines;
@@ -322,29 +323,27 @@ impl Default for PaxosClusterSpec {
 /// How fast a lost leader is replaced.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-#[x_kube(validation = Rule::new(
+#[x_kube(validation = duration::bounds(
+    &["self.heartbeat", "self.timeout"],
     "duration(self.timeout) >= duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + \
      duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat) + \
      duration(self.heartbeat) + duration(self.heartbeat) + duration(self.heartbeat)"
 ).message("election.timeout must be at least ten times election.heartbeat, or a slow disk causes elections"))]
-#[x_kube(validation = Rule::new(
+#[x_kube(validation = duration::bounds(
+    &["self.heartbeat", "self.timeout"],
     "duration(self.heartbeat) >= duration('20ms') && duration(self.timeout) <= duration('60s')"
 ).message("election.heartbeat must be at least 20ms and election.timeout at most 60s"))]
 pub struct Election {
     /// Time between the leader's heartbeats, such as 100ms; at least 20ms.
     #[serde(default = "default_heartbeat")]
-    #[schemars(length(max = 16))]
-    #[x_kube(validation = Rule::new("self.matches('^[0-9]{1,5}(ms|s)$')").message(
-        "election.heartbeat must be a duration in ms or s, such as 100ms"
-    ))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any())]
     pub heartbeat: String,
 
     /// Time without a heartbeat before an election, such as 1s; at least ten heartbeats, at most 60s.
     #[serde(default = "default_election_timeout")]
-    #[schemars(length(max = 16))]
-    #[x_kube(validation = Rule::new("self.matches('^[0-9]{1,5}(ms|s)$')").message(
-        "election.timeout must be a duration in ms or s, such as 1s"
-    ))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any())]
     pub timeout: String,
 }
 

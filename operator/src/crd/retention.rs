@@ -4,6 +4,8 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::duration;
+
 /// How much of the log is kept. The fields `max...` are the default retention, for entries without tags and truncated streams.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -15,12 +17,14 @@ pub struct Retention {
 
     /// How long a stricter retention and other delayed changes wait, so that a mistake can be reverted; 1h by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16), regex(pattern = r"^[0-9]{1,9}(ms|s|m|h|d)$"))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any())]
     pub grace_period: Option<String>,
 
     /// The time within which the bytes of deleted streams leave every volume; 7d by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16), regex(pattern = r"^[0-9]{1,9}(ms|s|m|h|d)$"))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any())]
     pub purge_within: Option<String>,
 
     /// Number of entries to keep.
@@ -38,18 +42,14 @@ pub struct Retention {
 
     /// Age up to which entries are kept, such as 7d.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16))]
-    #[x_kube(validation = Rule::new("self.matches('^[0-9]{1,9}(ms|s|m|h|d)$')").message(
-        "retention.maxAge must be a duration in ms, s, m, h or d, such as 7d"
-    ))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any())]
     pub max_age: Option<String>,
 
     /// Entries with an idempotency key are kept for at least this long, so that retries are recognized; 10m by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16))]
-    #[x_kube(validation = Rule::new("self.matches('^[0-9]{1,9}(ms|s|m|h|d)$')").message(
-        "retention.deduplicationWindow must be a duration in ms, s, m, h or d, such as 10m"
-    ))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any())]
     pub deduplication_window: Option<String>,
 }
 
@@ -79,12 +79,14 @@ pub struct RetentionRule {
 
     /// Keeps each entry for this long, such as 7d.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16), regex(pattern = r"^[0-9]{1,9}(ms|s|m|h|d)$"))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any())]
     pub max_age: Option<String>,
 
     /// Keeps a whole stream for this long after its last entry, such as 24h.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 16), regex(pattern = r"^[0-9]{1,9}(ms|s|m|h|d)$"))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any())]
     pub max_idle: Option<String>,
 
     /// Keeps this many of the newest entries of each stream.

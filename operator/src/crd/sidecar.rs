@@ -3,6 +3,8 @@
 use kube::KubeSchema;
 use serde::{Deserialize, Serialize};
 
+use super::duration;
+
 /// Settings of the sidecar process. A change restarts the pods one at a time.
 #[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -40,10 +42,8 @@ pub struct Sidecar {
 pub struct Scrub {
     /// Time between two scans, such as 24h. By default 6h.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(length(max = 10))]
-    #[x_kube(validation = Rule::new("self.matches('^[1-9][0-9]{0,5}(s|m|h)$')").message(
-        "sidecar.scrub.every must be a duration in s, m or h, such as 6h"
-    ))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any(), validation = duration::nonzero())]
     pub every: Option<String>,
 
     /// Maximum bytes per second that a scan reads, such as 64Mi. By default 16Mi.

@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::CustomMetadata;
+use super::duration;
 
 /// Storage of the members: one PVC for each pod.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -114,7 +115,7 @@ pub enum WhenDeleted {
 }
 
 /// When a member counts as lost. This never applies to a volume that another node can use.
-#[derive(JsonSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 // A misspelt field must be rejected, not pruned, or volumes would be given up that should be retained. Both fields have
 // defaults, so a third one is unknown.
@@ -126,7 +127,8 @@ pub struct ReplaceLost {
 
     /// How long its node must have been gone, such as 5m.
     #[serde(default = "default_replace_after")]
-    #[schemars(length(max = 10), regex(pattern = r"^[0-9]{1,6}(s|m|h)$"))]
+    #[schemars(length(max = 32))]
+    #[x_kube(validation = duration::any())]
     pub after: String,
 }
 

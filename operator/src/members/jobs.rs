@@ -97,7 +97,7 @@ pub(crate) fn permitted_declarations(
 fn queue_request(queue: Queue) -> v1::CreateQueueRequest {
     // What the schema should have rejected becomes a value that the member rejects.
     let duration =
-        |text: String| synod_proto::duration(synod_types::parse_duration(&text).unwrap_or(Duration::MAX));
+        |text: String| synod_proto::duration(synod_input::parse_duration(&text).unwrap_or(Duration::MAX));
     let count = |number: Option<i32>| number.map_or(0, i32::cast_unsigned);
     let item = v1::QueryItem { types: queue.types, tags: queue.tags, categories: queue.categories };
     let on_dead_letter = match queue.on_dead_letter {

@@ -145,8 +145,12 @@ async fn provided_secret(ctx: &Context, desired: &Desired, name: &str) -> Result
 }
 
 fn required_field(secret: &Secret, field: &str, hint: &'static str) -> Result<String, Error> {
-    let value = Some(secret_field(secret, field)).filter(|value| !value.is_empty());
-    value.ok_or_else(|| Error::Secret { secret: secret.name_any(), why: format!("has no {field}"), hint })
+    let unusable = |why, hint| Error::Secret { secret: secret.name_any(), why, hint };
+    match read_pem_field(secret, field) {
+        Ok(value) if value.is_empty() => Err(unusable(format!("has no {field}"), hint)),
+        Ok(value) => Ok(value),
+        Err(error) => Err(unusable(format!("has an unreadable {field} ({error})"), "create it again")),
+    }
 }
 
 /// Names what the members' shared certificate or the operator's lacks. A failed handshake would not say that.
@@ -183,6 +187,28 @@ fn check_names(
 
 /// A field of a Secret as text; empty if it is missing or not text.
 pub(crate) fn secret_field(secret: &Secret, field: &str) -> String {
-    let bytes = secret.data.as_ref().and_then(|d| d.get(field)).map(|b| b.0.clone()).unwrap_or_default();
-    String::from_utf8(bytes).unwrap_or_default()
+    read_pem_field(secret, field).unwrap_or_default()
+}
+
+/// A missing field is empty.
+fn read_pem_field(secret: &Secret, field: &str) -> std::io::Result<String> {
+    let bytes = secret.data.as_ref().and_then(|data| data.get(field)).map(|bytes| bytes.0.as_slice());
+    synod_input::text::read_pem(bytes.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use k8s_openapi::ByteString;
+
+    fn ca_of(content: &[u8]) -> Result<String, Error> {
+        let data = [("ca.crt".to_owned(), ByteString(content.to_vec()))];
+        required_field(&Secret { data: Some(data.into()), ..Secret::default() }, "ca.crt", "")
+    }
+
+    #[test]
+    fn secret_may_be_made_from_files_of_windows() {
+        assert_eq!(ca_of(b"\xef\xbb\xbfPEM\r\n").unwrap(), "PEM\n");
+        assert!(ca_of(b"\xff\xfeP\0").unwrap_err().to_string().contains("UTF-16"));
+    }
 }

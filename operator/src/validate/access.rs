@@ -15,6 +15,12 @@ const MAX_NAMESPACES: usize = 256;
 /// Largest size of all subjects in the access file, in bytes. If the ConfigMap exceeded 1 MiB, no revocation would reach the members.
 const MAX_SUBJECT_BYTES: usize = 512 << 10;
 
+/// Shortest `retentionHold`, in seconds: an alert must be able to fire first.
+const MIN_HOLD_SECONDS: u64 = 600;
+
+/// Longest `caRotationDelay`, in milliseconds: 30 days.
+const MAX_CA_ROTATION_DELAY_MS: u64 = 30 * 86_400_000;
+
 /// The valid part of `spec.access`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AccessRules {
@@ -111,10 +117,14 @@ pub(super) fn resolve(
             report(format!("grant {name} is denied, because its categories are invalid: correct them"));
             continue;
         }
-        let Some(quota) = resolve_quota(quota.as_ref()) else {
+        let Some(mut quota) = resolve_quota(quota.as_ref()) else {
             report(format!("grant {name} is denied, because a value of its quota is invalid: correct it"));
             continue;
         };
+        if let Some(hold) = quota.get_mut("retentionHoldSeconds").filter(|hold| **hold < MIN_HOLD_SECONDS) {
+            report(format!("the retentionHold of grant {name} is too short, so 10m applies: raise it"));
+            *hold = MIN_HOLD_SECONDS;
+        }
         let mut valid = BTreeSet::new();
         for account in service_accounts {
             let namespace = account.namespace.as_deref().unwrap_or(namespace);
@@ -145,7 +155,11 @@ pub(super) fn resolve(
     }
     remove_ambiguous_subjects(&mut grants, &mut report);
     remove_excess_subjects(&mut grants, &mut report);
-    let delay_ms = parse_age(&access.ca_rotation_delay).unwrap_or_default();
+    let delay_ms = parse_age(&access.ca_rotation_delay).filter(|ms| *ms <= MAX_CA_ROTATION_DELAY_MS);
+    let delay_ms = delay_ms.unwrap_or_else(|| {
+        report("caRotationDelay is no duration of at most 30d, so 30d applies: correct it".into());
+        MAX_CA_ROTATION_DELAY_MS
+    });
     Some(AccessRules {
         grants,
         issuers,

@@ -1,6 +1,8 @@
 //! Validates `spec.backup` and `spec.restoreFrom`. A mistake never stops a running backup or shortens what it keeps, and no
 //! log is created while there is one.
 
+use std::time::Duration;
+
 use k8s_openapi::jiff::Timestamp;
 use synod_types::settings::MAX_DURATION;
 
@@ -60,11 +62,7 @@ pub(super) fn resolve_backup(
     })?;
     let keep_hours = keep.as_deref().and_then(|text| {
         parse_hours(text).or_else(|| {
-            report(malformed(
-                "backup.keep",
-                text,
-                "it must be a number of hours or days, such as 30d, and at most 100 years",
-            ));
+            report(malformed("backup.keep", text, "it must be a duration from 1h to 100 years, such as 30d"));
             None
         })
     });
@@ -139,15 +137,12 @@ fn target(until: &Until) -> Result<RestoreTarget, Invalid> {
     }
 }
 
-/// Parses `36h` or `30d`.
+/// Parses a duration of at least an hour, and rounds it up to whole hours.
 fn parse_hours(text: &str) -> Option<u32> {
-    let (number, hours) =
-        text.strip_suffix('d').map(|n| (n, 24)).or(text.strip_suffix('h').map(|n| (n, 1)))?;
-    number
-        .parse::<u32>()
-        .ok()?
-        .checked_mul(hours)
-        .filter(|hours| (1..=MAX_DURATION.as_secs() / 3_600).contains(&u64::from(*hours)))
+    const HOUR: Duration = Duration::from_hours(1);
+    let duration =
+        synod_input::parse_duration(text).ok().filter(|span| (HOUR..=MAX_DURATION).contains(span))?;
+    duration.as_millis().div_ceil(HOUR.as_millis()).try_into().ok()
 }
 
 fn malformed(field: &'static str, value: &str, hint: &'static str) -> Invalid {
@@ -186,6 +181,37 @@ mod tests {
         let desired = check(json!({ "backup": { "url": "s3://b", "interval": "1ms", "keep": "0d" } }));
         assert_eq!(desired.errors.iter().filter(|error| error.part == Part::Backup).count(), 2);
         assert_eq!(desired.backup.map(|b| (b.interval_ms, b.keep_hours)), Some((5_000, None)));
+    }
+
+    #[test]
+    fn durations_have_the_grammar_of_the_command_line() {
+        let grants = json!([{ "name": "a", "allow": ["read"], "quota": { "retentionHold": "1w" } }]);
+        let desired = check(json!({
+            "backup": { "url": "s3://b", "interval": "1m30s", "keep": "2w" },
+            "election": { "heartbeat": "0.5s", "timeout": "1m" },
+            "retention": { "maxAge": "1h 30m", "gracePeriod": "2 days" },
+            "access": { "caRotationDelay": "1d", "grants": grants },
+        }));
+        assert!(desired.errors.is_empty(), "{:?}", desired.errors);
+        assert_eq!(desired.backup.map(|b| (b.interval_ms, b.keep_hours)), Some((90_000, Some(336))));
+        assert_eq!((desired.settings.heartbeat_ms, desired.settings.election_timeout_ms), (500, 60_000));
+        assert_eq!(desired.settings.retention.age_ms, Some(5_400_000));
+        assert_eq!(desired.access.unwrap().ca_rotation_delay_seconds, 86_400);
+    }
+
+    #[test]
+    fn values_that_the_schema_cannot_check_are_reported() {
+        let grants = json!([{ "name": "a", "allow": ["read"], "quota": { "retentionHold": "5min" } }]);
+        for (spec, expected) in [
+            (json!({ "backup": { "url": "s3://b", "keep": "30min" } }), "backup.keep"),
+            (json!({ "election": { "heartbeat": "100ms", "timeout": "2min" } }), "election.timeout"),
+            (json!({ "access": { "caRotationDelay": "31d" } }), "caRotationDelay"),
+            (json!({ "access": { "grants": grants } }), "retentionHold"),
+            (json!({ "retention": { "maxBytes": "500m" } }), "thousandths"),
+        ] {
+            let errors = Vec::from_iter(check(spec).errors.iter().map(|error| error.why.to_string()));
+            assert!(matches!(&errors[..], [error] if error.contains(expected)), "{expected}: {errors:?}");
+        }
     }
 
     #[test]

@@ -15,9 +15,9 @@ mod template;
 use std::time::Duration;
 
 use serde_json::Value;
+use synod_types::ElectionSettings;
 use synod_types::retention::{Policy, PolicyError};
 use synod_types::settings::MAX_DURATION;
-use synod_types::{ElectionSettings, parse_duration};
 use thiserror::Error;
 
 use crate::crd::{
@@ -407,7 +407,7 @@ fn sidecar_variables(spec: &PaxosClusterSpec) -> Result<Vec<(&'static str, Strin
         variables.push(("SYNOD_DISK_RESERVE", value));
     }
     if let Some(text) = &every {
-        let hint = "it must be a duration in s, m or h, such as 6h";
+        let hint = "it must be a duration of at least 1s, such as 6h";
         let seconds = number("sidecar.scrub.every", text, 1_000, parse_age(text), hint)?;
         variables.push(("SYNOD_SCRUB_EVERY", format!("{seconds}s")));
     }
@@ -452,7 +452,7 @@ fn replace_after(spec: &PaxosClusterSpec) -> Result<u64, Invalid> {
     parse_age(text).ok_or_else(|| Invalid::Malformed {
         field: "storage.replaceLost.after",
         value: text.clone(),
-        hint: "it must be a duration in s, m or h, such as 5m",
+        hint: "it must be a duration, such as 5m",
     })
 }
 
@@ -481,11 +481,14 @@ fn retention(spec: &PaxosClusterSpec) -> Result<Retention, Invalid> {
         _ => Err(malformed("retention.maxEntries", &count.to_string(), "it must be 1 or more")),
     });
     let bytes = wanted.max_bytes.as_deref().map(|text| {
-        let hint = "it must be a quantity above zero, such as 5Gi";
-        parse_quantity(text).filter(|n| *n > 0).ok_or_else(|| malformed("retention.maxBytes", text, hint))
+        let hint =
+            "it must be a quantity above zero, such as 5Gi or 500M; the suffix m means thousandths of a byte";
+        // As a quantity, `500m` would be a retention of one byte.
+        let bytes = parse_quantity(text).filter(|n| *n > 0 && !text.ends_with('m'));
+        bytes.ok_or_else(|| malformed("retention.maxBytes", text, hint))
     });
     let age_ms = wanted.max_age.as_deref().map(|text| {
-        let hint = "it must be a duration above zero in ms, s, m, h or d, such as 168h, and at most 876000h";
+        let hint = "it must be a duration above zero, such as 168h, and at most 876000h";
         let fits = |ms: &u64| *ms > 0 && Duration::from_millis(*ms) <= MAX_DURATION;
         parse_age(text).filter(fits).ok_or_else(|| malformed("retention.maxAge", text, hint))
     });
@@ -499,25 +502,22 @@ fn deduplication_window(spec: &PaxosClusterSpec) -> Result<u64, Invalid> {
         Invalid::Malformed {
             field: "retention.deduplicationWindow",
             value: text.to_owned(),
-            hint: "it must be a duration in ms, s, m, h or d, such as 10m, and at most 876000h",
+            hint: "it must be a duration, such as 10m, and at most 876000h",
         }
     })
 }
 
 /// Parses a duration and returns milliseconds.
 fn parse_age(text: &str) -> Option<u64> {
-    u64::try_from(parse_duration(text)?.as_millis()).ok()
+    synod_input::parse_millis(text).ok()
 }
 
 fn parse_millis(field: &'static str, text: &str) -> Result<u32, Invalid> {
-    let parsed = match text.strip_suffix("ms") {
-        Some(n) => n.parse::<u32>().ok(),
-        None => text.strip_suffix('s').and_then(|n| n.parse::<u32>().ok()).and_then(|n| n.checked_mul(1000)),
-    };
+    let parsed = parse_age(text).and_then(|millis| u32::try_from(millis).ok());
     parsed.filter(|ms| *ms > 0).ok_or(Invalid::Malformed {
         field,
         value: text.to_owned(),
-        hint: "it must be a duration above zero in ms or s, such as 100ms",
+        hint: "it must be a duration above zero, such as 100ms",
     })
 }
 

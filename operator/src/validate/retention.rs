@@ -1,8 +1,14 @@
 //! Validates the rules in `spec.retention`.
 
-use synod_types::retention::{Policy, PolicyError, RuleFields, parse_millis};
+use synod_types::retention::{Policy, PolicyError, RuleFields};
 
 use crate::crd::Retention;
+
+/// Parses the duration in a field, if the field is given.
+fn parse_millis(field: &str, text: Option<&str>) -> Result<Option<u64>, PolicyError> {
+    let millis = text.map(synod_input::parse_millis).transpose();
+    millis.map_err(|why| PolicyError { field: field.to_owned(), problem: why.to_string() })
+}
 
 pub(super) fn policy(spec: Option<&Retention>) -> Result<Policy, PolicyError> {
     let Some(spec) = spec else { return Ok(Policy::default()) };

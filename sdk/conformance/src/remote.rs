@@ -176,10 +176,11 @@ impl Remote {
             + "\n")
     }
 
-    /// Replaces a file atomically, as the kubelet does.
+    /// Replaces a file atomically, as the kubelet does. The file has a byte order mark and CRLF, as if it was saved on Windows,
+    /// which must make no difference to an SDK, a proxy or a member.
     fn write(&self, name: &str, content: &str) -> anyhow::Result<()> {
         let temporary = self.dir.join("new");
-        fs::write(&temporary, content)?;
+        fs::write(&temporary, format!("\u{feff}{}", content.replace('\n', "\r\n")))?;
         Ok(fs::rename(temporary, self.dir.join(name))?)
     }
 }

@@ -91,7 +91,7 @@ type dialer struct {
 }
 
 func (d dialer) tlsConfig() (*tls.Config, error) {
-	pem, err := os.ReadFile(d.caFile)
+	pem, err := readText(d.caFile)
 	roots := x509.NewCertPool()
 	if err == nil && !roots.AppendCertsFromPEM(pem) {
 		err = errors.New("it contains no PEM certificate")
@@ -166,8 +166,20 @@ type tokenFile struct {
 	readAt time.Time
 }
 
-func readToken(path string) (string, error) {
+// readText reads a file without the byte order marks that editors on Windows write.
+func readText(path string) ([]byte, error) {
 	content, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	if bytes.ContainsRune(content, 0) {
+		return nil, errors.New("it is binary or UTF-16: save it as text in UTF-8")
+	}
+	return bytes.ReplaceAll(content, []byte("\ufeff"), nil), nil
+}
+
+func readToken(path string) (string, error) {
+	content, err := readText(path)
 	token := string(bytes.TrimSpace(content))
 	if err == nil && !isPrintable(token) {
 		err = errors.New("it must contain one token and nothing else")

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -43,5 +45,21 @@ func TestDeadAndSilentAddressesAreSkipped(t *testing.T) {
 	}
 	if _, err := dialAny(t.Context(), []string{"dead", "dead"}, dial); err != refused {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestFilesMayComeFromWindows(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "token")
+	read := func(content string) (string, error) {
+		if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return readToken(path)
+	}
+	if token, err := read("\ufeffsecret\r\n\r\n"); token != "secret" || err != nil {
+		t.Errorf("got %q, %v", token, err)
+	}
+	if _, err := read("\xff\xfes\x00"); err == nil || !strings.Contains(err.Error(), "UTF-16") {
+		t.Errorf("got %v, want an error that names UTF-16", err)
 	}
 }

@@ -140,9 +140,9 @@ mod tls {
 
     pub(super) fn connector(ca_file: &Path) -> io::Result<TlsConnector> {
         let invalid = |why| io::Error::other(format!("cannot use the CA file {}: {why}", ca_file.display()));
-        let pem = std::fs::read(ca_file).map_err(|error| invalid(error.to_string()))?;
+        let pem = super::read_text(ca_file).map_err(|error| invalid(error.to_string()))?;
         let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(&pem).flatten());
+        roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
         if roots.is_empty() {
             return Err(invalid("it contains no PEM certificate".to_owned()));
         }
@@ -205,9 +205,18 @@ impl TokenFile {
     }
 }
 
-fn read_token(path: &Path) -> io::Result<HeaderValue> {
+/// Reads a file without the byte order marks that editors on Windows write.
+fn read_text(path: &Path) -> io::Result<String> {
     let content = std::fs::read(path)?;
-    let token = content.trim_ascii();
+    if content.contains(&0) {
+        return Err(io::Error::other("it is binary or UTF-16: save it as text in UTF-8"));
+    }
+    Ok(String::from_utf8_lossy(&content).replace('\u{feff}', ""))
+}
+
+fn read_token(path: &Path) -> io::Result<HeaderValue> {
+    let content = read_text(path)?;
+    let token = content.as_bytes().trim_ascii();
     if token.is_empty() || !token.iter().all(u8::is_ascii_graphic) {
         return Err(io::Error::other("it must contain one token and nothing else"));
     }
@@ -220,6 +229,15 @@ fn read_token(path: &Path) -> io::Result<HeaderValue> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn files_may_come_from_windows() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}secret\r\n\r\n").unwrap();
+        assert_eq!(read_token(file.path()).unwrap(), "Bearer secret");
+        std::fs::write(&file, b"\xff\xfes\0").unwrap();
+        assert!(read_token(file.path()).unwrap_err().to_string().contains("UTF-16"));
+    }
 
     #[test]
     fn misconfiguration_is_explained() {

@@ -63,7 +63,9 @@ class RotatingFile {
   constructor(kind: string, path: string, pattern: RegExp, mismatch: string) {
     const absolute = resolve(path);
     this.#read = () => {
-      const content = readFileSync(absolute, "utf8").trim();
+      // Editors on Windows write byte order marks.
+      const content = readFileSync(absolute, "utf8").replaceAll("\ufeff", "").trim();
+      if (content.includes("\0")) throw new Error("it is binary or UTF-16: save it as text in UTF-8");
       if (!pattern.test(content)) throw new Error(mismatch);
       return content;
     };

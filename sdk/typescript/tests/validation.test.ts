@@ -1,5 +1,8 @@
 // What a JavaScript caller can pass. No member is needed: an invalid argument is rejected before any request.
 import assert from "node:assert/strict";
+import { mkdtempDisposableSync, writeFileSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { after, test } from "node:test";
 import { Client, Entry } from "@synod/client";
 import { Replica } from "@synod/client/machine";
@@ -110,4 +113,13 @@ test("functions that return a promise reject an invalid argument by name, and do
 test("other functions and constructors throw", () => {
   delete process.env["SYNOD_SOCKET"];
   for (const [call, { name }, message] of exceptions) assert.throws(call, { name, message }, String(call));
+});
+
+test("a token file may have a byte order mark and CRLF, and UTF-16 is named", async () => {
+  using dir = mkdtempDisposableSync(join(tmpdir(), "synod-"));
+  const endpoint = { url: "http://localhost:7402", tokenFile: join(dir.path, "token") };
+  writeFileSync(endpoint.tokenFile, "\ufeffsecret\r\n\r\n");
+  await new Client({ endpoint }).close();
+  writeFileSync(endpoint.tokenFile, "\ufeffsecret", "utf16le");
+  assert.throws(() => new Client({ endpoint }), /UTF-16/);
 });

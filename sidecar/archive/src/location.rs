@@ -12,10 +12,10 @@ use object_store::gcp::GoogleCloudStorageBuilder;
 use object_store::path::Path as ObjectPath;
 use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use std::collections::BTreeMap;
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Once};
 use std::time::Duration;
+use synod_input::text;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The files of a credentials directory that are used. Others could redirect requests or name local files.
@@ -28,8 +28,6 @@ const CREDENTIALS: [&str; 7] = [
     "AZURE_STORAGE_ACCOUNT_KEY",
     "AZURE_STORAGE_SAS_KEY",
 ];
-/// Largest file of credentials, keys or CAs, in bytes.
-const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// Longest URL with its name, in bytes: the longest key of S3, GCS and Azure.
 const MAX_URL_BYTES: usize = 1_024;
@@ -99,12 +97,8 @@ struct Secrets {
     keys: Keys,
 }
 
-fn read_file(field: &'static str, path: &Path) -> Result<String> {
-    let unreadable = |error| Error::config(field, format!("{} cannot be read: {error}", path.display()));
-    let file = std::fs::File::open(path).map_err(unreadable)?;
-    let mut text = String::new();
-    file.take(MAX_FILE_BYTES).read_to_string(&mut text).map_err(unreadable)?;
-    Ok(text)
+fn unreadable(field: &'static str, path: &Path, error: &std::io::Error) -> Error {
+    Error::config(field, format!("{} cannot be read: {error}", path.display()))
 }
 
 /// Reads the files of a directory by name, without the hidden ones, which a Secret's volume has.
@@ -113,12 +107,14 @@ fn read_dir(
     dir: &Path,
     is_wanted: fn(&str) -> bool,
 ) -> Result<BTreeMap<String, String>> {
-    let unreadable = |error| Error::config(field, format!("{} cannot be read: {error}", dir.display()));
     let mut files = BTreeMap::new();
-    for entry in std::fs::read_dir(dir).map_err(unreadable)? {
-        let name = entry.map_err(unreadable)?.file_name().to_string_lossy().into_owned();
+    for entry in std::fs::read_dir(dir).map_err(|error| unreadable(field, dir, &error))? {
+        let name =
+            entry.map_err(|error| unreadable(field, dir, &error))?.file_name().to_string_lossy().into_owned();
         if !name.starts_with('.') && is_wanted(&name) {
-            files.insert(name.clone(), read_file(field, &dir.join(name))?.trim().to_owned());
+            let path = dir.join(&name);
+            let content = text::read_file(&path).map_err(|error| unreadable(field, &path, &error))?;
+            files.insert(name, content.trim().to_owned());
         }
     }
     Ok(files)
@@ -141,7 +137,7 @@ impl Location {
             }
         }
         let ca = match &self.ca_file {
-            Some(path) => Some(read_file("ca", path)?),
+            Some(path) => Some(text::read_pem_file(path).map_err(|error| unreadable("ca", path, &error))?),
             None => None,
         };
         let keys = match &self.keys_dir {

@@ -15,6 +15,7 @@ use synod_client::{
     AppendOptions as ClientAppendOptions, Appended, Cancellation, Client, Condition, Deduplication, Due,
     IdempotencyKey, LockToken, NewEntry,
 };
+use synod_input::text;
 use synod_log::limits;
 use synod_proto::json::Json;
 use synod_proto::v1::AppendResponse;
@@ -217,10 +218,14 @@ async fn append_lines(
     let extra_bytes =
         headers.keys().chain(headers.values()).chain(event_type).chain(tags).map(String::len).sum();
     loop {
-        let batch = next_lines(&mut lines, max_lines, extra_bytes).await.with_context(|| match count {
-            0 => "no line is appended: cannot read standard input".to_owned(),
-            _ => {
-                format!("{count} lines are in the log, the last at index {last}: cannot read standard input")
+        let batch = next_lines(&mut lines, count == 0, max_lines, extra_bytes).await.with_context(|| {
+            match count {
+                0 => "no line is appended: cannot read standard input".to_owned(),
+                _ => {
+                    format!(
+                        "{count} lines are in the log, the last at index {last}: cannot read standard input"
+                    )
+                }
             }
         })?;
         if batch.is_empty() {
@@ -265,6 +270,7 @@ fn progress_bar() -> anyhow::Result<ProgressBar> {
 /// counts for `extra_bytes` bytes more than it has.
 async fn next_lines(
     lines: &mut BufReader<tokio::io::Stdin>,
+    is_first_batch: bool,
     max_lines: usize,
     extra_bytes: usize,
 ) -> std::io::Result<Vec<Bytes>> {
@@ -279,11 +285,17 @@ async fn next_lines(
                 format!("a line has more than {} MiB: no entry can be as long", MAX_LINE_BYTES >> 20);
             return Err(std::io::Error::new(std::io::ErrorKind::InvalidData, message));
         }
-        if line.last() == Some(&b'\n') {
-            line.pop();
+        if is_first_batch && batch.is_empty() {
+            text::reject_utf16(&line)?;
         }
-        bytes += line.len() + extra_bytes;
-        batch.push(line.into());
+        let line = Bytes::from(line);
+        let content = line.slice_ref(text::line_content(&line));
+        // An editor may save an empty file as a byte order mark alone.
+        if content.is_empty() && !line.ends_with(b"\n") {
+            return Ok(batch);
+        }
+        bytes += content.len() + extra_bytes;
+        batch.push(content);
         let next = lines.buffer().iter().position(|byte| *byte == b'\n');
         if batch.len() == max_lines || next.is_none_or(|next| bytes + next + extra_bytes > BATCH_BYTES) {
             return Ok(batch);

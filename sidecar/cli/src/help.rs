@@ -153,7 +153,7 @@ mod tests {
             if is_duration {
                 let alone = Command::new("test").arg(clap::Arg::new("value").value_parser(parser.clone()));
                 let accepts = |text| alone.clone().try_get_matches_from(["test", text]).is_ok();
-                assert!(accepts("30s") && !accepts("30"), "--{name}");
+                assert!(accepts("30s") && !accepts("30") && !accepts("1M"), "--{name}");
                 durations += 1;
             }
         }

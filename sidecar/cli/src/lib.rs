@@ -70,7 +70,8 @@ enum Command {
     Dev(Box<dev::Options>),
     /// Append entries to the log.
     ///
-    /// The entries are the arguments, or else the lines of standard input, also empty ones.
+    /// The entries are the arguments, or else the lines of standard input, also empty ones. A line ends with LF or CRLF,
+    /// and loses a byte order mark at its beginning. --file and --stdin-binary keep every byte.
     Append(append::AppendOptions),
     /// Print entries: all, a range or the last ones; follow with -f.
     Read(entries::ReadOptions),

@@ -145,7 +145,12 @@ pub struct Validity {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|source| TlsError::File { path: path.to_owned(), source })
+    let pem = synod_input::text::read_pem_file(path).map(String::into_bytes);
+    pem.map_err(|source| match source.kind() {
+        // A starting member waits for a file that it cannot open, but another encoding does not go away.
+        io::ErrorKind::InvalidData => content_error(path, source),
+        _ => TlsError::File { path: path.to_owned(), source },
+    })
 }
 
 fn content_error(path: &Path, why: impl ToString) -> TlsError {

@@ -11,7 +11,6 @@ mod ids;
 mod member;
 pub mod retention;
 pub mod settings;
-mod span;
 
 pub use ids::{
     Ballot, ClusterId, Digest, Hex, Incarnation, Index, Instant, MemberId, ParseError, RequestId, SessionId,
@@ -19,4 +18,3 @@ pub use ids::{
 };
 pub use member::{MemberState, Role};
 pub use settings::{ElectionSettings, Settings};
-pub use span::parse_duration;

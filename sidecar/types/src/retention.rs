@@ -213,16 +213,6 @@ impl From<&Rule> for RuleFields {
     }
 }
 
-/// Parses the duration in a field, and returns milliseconds.
-///
-/// # Errors
-/// If it is not a whole number with a unit.
-pub fn parse_millis(field: &str, text: Option<&str>) -> Result<Option<u64>, PolicyError> {
-    let millis = text.and_then(|text| crate::parse_duration(text)?.as_millis().try_into().ok());
-    let problem = "give a whole number with the unit ms, s, m, h or d, such as 7d";
-    require(millis.is_some() || text.is_none(), field, problem).map(|()| millis)
-}
-
 impl Policy {
     /// Returns a valid policy; a duration that is `None` has its default.
     ///

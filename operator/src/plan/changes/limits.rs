@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use synod_types::parse_duration;
+use synod_input::parse_duration;
 
 use super::gate::{Change, Gate};
 use crate::crd::{PaxosCluster, PaxosClusterSpec, PaxosClusterStatus};

@@ -5,6 +5,7 @@ See docs/reference/remote-access.md, "Direct clients".
 
 from __future__ import annotations
 
+import codecs
 import ipaddress
 import os
 import re
@@ -73,7 +74,7 @@ class RotatingFile:
     def __init__(self, kind: str, path: str | os.PathLike[str], parse: Callable[[bytes], str]) -> None:
         self._path, self._parse = Path(path).absolute(), parse
         try:
-            self._content, self._read_at = parse(self._path.read_bytes()), time.monotonic()
+            self._content, self._read_at = parse(_read_text(self._path)), time.monotonic()
         except (OSError, ValueError) as error:
             raise ValueError(f"cannot use the {kind} file {path}: {error}") from None
 
@@ -81,9 +82,17 @@ class RotatingFile:
         """The content as of `max_age` seconds ago or later; the previous one while the file is missing or invalid."""
         if time.monotonic() - self._read_at >= max_age:
             with suppress(OSError, ValueError):
-                self._content = self._parse(self._path.read_bytes())
+                self._content = self._parse(_read_text(self._path))
             self._read_at = time.monotonic()
         return self._content
+
+
+def _read_text(path: Path) -> bytes:
+    """Reads a file without the byte order marks that editors on Windows write."""
+    content = path.read_bytes()
+    if b"\0" in content:
+        raise ValueError("it is binary or UTF-16: save it as text in UTF-8")
+    return content.replace(codecs.BOM_UTF8, b"")
 
 
 def _parse_token(content: bytes) -> str:

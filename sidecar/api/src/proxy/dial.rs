@@ -14,8 +14,10 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_input::text::{read_file, read_pem_file};
 use synod_net::connections::tunnel::{self, Preference};
 use synod_net::error_chain;
+use synod_net::runtime::blocking::run_blocking;
 use synod_net::runtime::clock;
 use synod_net::runtime::task::spawn;
 use synod_net::tls;
@@ -187,10 +189,16 @@ fn missing_config_map(cluster: &str) -> Box<Failure> {
     ))
 }
 
-async fn read(what: &str, path: &Path) -> Result<String, Box<Failure>> {
-    tokio::fs::read_to_string(path).await.map_err(|error| {
+async fn read(
+    what: &str,
+    path: &Path,
+    reader: fn(&Path) -> io::Result<String>,
+) -> Result<String, Box<Failure>> {
+    let owned_path = path.to_owned();
+    run_blocking(move || reader(&owned_path)).await.map_err(|error| {
+        let remedy = if error.kind() == io::ErrorKind::NotFound { "Create" } else { "Correct" };
         unreachable_failure(format!(
-            "the proxy cannot read {what} from {}: {error}. Create the file: the next connection reads it",
+            "the proxy cannot read {what} from {}: {error}. {remedy} the file: the next connection reads it",
             path.display()
         ))
     })
@@ -200,7 +208,7 @@ impl Upstream {
     /// The token as it is now; `None` if none is configured.
     pub(super) async fn token(&self) -> Result<Option<String>, Box<Failure>> {
         match &self.token_file {
-            Some(path) => Ok(Some(read("its token", path).await?.trim().to_owned())),
+            Some(path) => Ok(Some(read("its token", path, read_file).await?.trim().to_owned())),
             None => Ok(None),
         }
     }
@@ -256,7 +264,7 @@ impl Upstream {
         let endpoint = match &self.endpoint {
             EndpointSource::Fixed(endpoint) => endpoint.clone(),
             EndpointSource::File(path) => {
-                let text = read("the log's address", path).await;
+                let text = read("the log's address", path, read_file).await;
                 let text = text
                     .map_err(|failure| self.paxos_cluster.as_deref().map_or(failure, missing_config_map))?;
                 text.trim().parse().map_err(unreachable_failure)?
@@ -282,8 +290,8 @@ impl Upstream {
             .ca_file
             .as_deref()
             .ok_or_else(|| unreachable_failure("the proxy needs --ca-file for an https endpoint"))?;
-        let config =
-            tls::parse_roots(read("the log's CA", path).await?.as_bytes()).and_then(tls::client_config);
+        let config = tls::parse_roots(read("the log's CA", path, read_pem_file).await?.as_bytes())
+            .and_then(tls::client_config);
         let config = config.map_err(|error| {
             unreachable_failure(format!("{} is not a CA bundle: {error}", path.display()))
         })?;

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 use std::path::Path;
 use std::time::Duration;
 use synod_api::retention_status::policy_from_proto;
-use synod_log::types::retention::parse_millis;
 use synod_log::types::settings::MAX_DURATION;
 use synod_proto::v1;
 
@@ -61,8 +60,8 @@ enum Keep {
 /// Reads a file, or standard input for `-`.
 pub(crate) fn read(path: &Path) -> anyhow::Result<Retention> {
     let text = match path.to_str() {
-        Some("-") => std::io::read_to_string(std::io::stdin()),
-        _ => std::fs::read_to_string(path),
+        Some("-") => synod_input::text::read(std::io::stdin()),
+        _ => synod_input::text::read_file(path),
     };
     parse(&text.with_context(|| format!("cannot read {}", path.display()))?).context("invalid retention")
 }
@@ -108,6 +107,11 @@ fn parse(text: &str) -> anyhow::Result<Retention> {
         "maxAge: give at most 100 years"
     );
     Ok(Retention { policy, default })
+}
+
+/// Parses the duration in a field, if the field is given.
+fn parse_millis(field: &str, text: Option<&str>) -> anyhow::Result<Option<u64>> {
+    text.map(synod_input::parse_millis).transpose().map_err(|why| anyhow!("{field}: {why}"))
 }
 
 /// Formats milliseconds in the largest unit that divides them.
@@ -156,6 +160,12 @@ mod tests {
     }
 
     #[test]
+    fn durations_are_those_of_the_options() {
+        let spelled = parse("{maxAge: 2w, gracePeriod: 1h30m}").unwrap();
+        assert_eq!(spelled, parse("{maxAge: 14d, gracePeriod: 90m}").unwrap());
+    }
+
+    #[test]
     fn errors_name_the_field() {
         for (text, field) in [
             ("rules: [{category: a, maxAge: 7}]", "rules[0].maxAge"),
@@ -169,6 +179,7 @@ mod tests {
             ("rules: [{category: 'a:*', keep: forever}]", "rules[0].category"),
             ("rules: [{types: [a], truncate: true}]", "rules[0].truncate"),
             ("rules: [{maxAge: 1d}]", "rules[0]: give either"),
+            ("maxAge: 15M", "maxAge: the unit M is ambiguous"),
             ("maxAge: 0s", "maxAge"),
             ("maxBytes: much", "maxBytes"),
             ("purgeWithin: 0s", "purgeWithin"),

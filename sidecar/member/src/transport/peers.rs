@@ -28,7 +28,7 @@ impl PeerSource {
     pub(super) fn changed(&mut self) -> Option<HashSet<String>> {
         let text = match &self.file {
             None => String::new(),
-            Some(path) => match std::fs::read_to_string(path) {
+            Some(path) => match synod_input::text::read_file(path) {
                 Ok(text) => text,
                 Err(error) => {
                     let why = error.to_string();
@@ -59,6 +59,14 @@ pub fn parse_peers(text: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_peers_file_may_come_from_windows() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "\u{feff}a:7400\r\n\r\nb:7400\r\n").unwrap();
+        let addresses = PeerSource::new(Vec::new(), Some(file.path().to_owned())).changed();
+        assert_eq!(addresses, Some(["a:7400".to_owned(), "b:7400".to_owned()].into()));
+    }
 
     #[test]
     fn a_peers_file_has_comments_and_empty_lines() {

@@ -2,6 +2,7 @@
 
 use super::policy::Issuer;
 use crate::error_chain;
+use crate::runtime::blocking::run_blocking;
 use crate::runtime::task::spawn;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty, Limited};
@@ -19,6 +20,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use synod_input::text;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::Instant;
 
@@ -65,10 +67,10 @@ impl KeySet {
         // Named after the source, so that an issuer never gets the keys of another one that had its name.
         let source = format!("{:?} {:?} {:?}", config.issuer, config.jwks_url, config.jwks_file);
         let cache_file = cache_dir.join(format!("{}.json", hex::encode(&Sha256::digest(source)[..16])));
-        let cached = std::fs::read(config.jwks_file.as_ref().unwrap_or(&cache_file));
-        let keys = cached.ok().and_then(|bytes| parse(&bytes).ok()).unwrap_or_default();
-        let own_token = || std::fs::read(config.token_file.as_ref()?).ok();
-        let iss = RwLock::new(config.issuer.clone().or_else(|| issuer_of(&own_token()?)));
+        let cached = text::read_file(config.jwks_file.as_ref().unwrap_or(&cache_file));
+        let keys = cached.ok().and_then(|document| parse(document.as_bytes()).ok()).unwrap_or_default();
+        let own_token = || text::read_file(config.token_file.as_ref()?).ok();
+        let iss = RwLock::new(config.issuer.clone().or_else(|| issuer_of(own_token()?.as_bytes())));
         KeySet {
             config,
             iss,
@@ -140,12 +142,12 @@ impl KeySet {
 
     async fn fetch(&self) -> FetchResult<()> {
         if let Some(file) = &self.config.jwks_file {
-            let keys = parse(&tokio::fs::read(file).await?)?;
+            let keys = parse(read_file(file, text::read_file).await?.as_bytes())?;
             *self.keys.write() = keys;
             return Ok(());
         }
         let token = match &self.config.token_file {
-            Some(file) => Some(tokio::fs::read_to_string(file).await?),
+            Some(file) => Some(read_file(file, text::read_file).await?),
             None => None,
         };
         if self.config.issuer.is_none() {
@@ -183,8 +185,10 @@ impl KeySet {
 
     async fn get(&self, url: &str, token: Option<&str>) -> FetchResult<Bytes> {
         let roots = match (&self.config.ca_bundle, &self.config.ca_file) {
-            (Some(pem), _) => crate::tls::parse_roots(pem.as_bytes())?,
-            (None, Some(file)) => crate::tls::parse_roots(&tokio::fs::read(file).await?)?,
+            (Some(pem), _) => crate::tls::parse_roots(text::read_pem(pem.as_bytes())?.as_bytes())?,
+            (None, Some(file)) => {
+                crate::tls::parse_roots(read_file(file, text::read_pem_file).await?.as_bytes())?
+            }
             (None, None) => RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() },
         };
         let connector = HttpsConnectorBuilder::new().with_tls_config(crate::tls::client_config(roots)?);
@@ -213,6 +217,13 @@ impl KeySet {
         tokio::fs::File::open(&partial).await?.sync_all().await?;
         tokio::fs::rename(&partial, &self.cache_file).await
     }
+}
+
+/// Reads one of an issuer's files. The error names the file.
+async fn read_file(path: &Path, reader: fn(&Path) -> std::io::Result<String>) -> Result<String, String> {
+    let path = path.to_owned();
+    run_blocking(move || reader(&path).map_err(|error| format!("cannot read {}: {error}", path.display())))
+        .await
 }
 
 /// The issuer of this member's own token, which is trusted because the kubelet wrote it.

@@ -23,7 +23,7 @@ use policy::{AccessFile, Subject};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use std::collections::HashMap;
-use std::io::{self, Read};
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -285,8 +285,8 @@ struct FileContent {
 impl FileContent {
     /// Takes the bytes and the time from one open file, since the path may be replaced at any moment. Does blocking I/O.
     fn read(path: &Path) -> io::Result<FileContent> {
-        let (mut file, mut bytes) = (std::fs::File::open(path)?, Vec::new());
-        file.read_to_end(&mut bytes)?;
+        let file = std::fs::File::open(path)?;
+        let bytes = synod_input::text::read(&file)?.into_bytes();
         let since_epoch = file.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(FileContent { bytes, modified: Time(u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX)) })
     }

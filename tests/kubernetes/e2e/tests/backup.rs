@@ -268,7 +268,9 @@ fn invalid_backups_and_restores_are_rejected_with_advice() {
         ("backup: {url: 's3://me:secret@backups'}", "put credentials in the Secret"),
         ("backup: {url: 's3://b', endpoint: 's3.example.com'}", "endpoint must be a URL"),
         ("backup: {url: 's3://b', interval: 2h}", "from 100ms to 1h"),
-        ("backup: {url: 's3://b', keep: 0d}", "hours or days"),
+        ("backup: {url: 's3://b', keep: 0d}", "more than zero"),
+        ("backup: {url: 's3://b', keep: 30m}", "at least 1h"),
+        ("backup: {url: 's3://b', keep: 15M}", "ambiguous"),
         ("restoreFrom: {}", "restoreFrom needs a url"),
         (
             "restoreFrom: {url: 's3://b', until: {index: 1, time: '2026-12-24T14:00:00Z'}}",

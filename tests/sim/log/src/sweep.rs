@@ -12,7 +12,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use synod_paxos::types::parse_duration;
+use synod_input::parse_duration;
 
 /// An unfiltered sweep of this many seeds must reach every kind of value, operation, outcome, entry and case.
 pub const SEEDS_FOR_ALL_OPERATIONS: u64 = 1_000;
@@ -227,6 +227,6 @@ fn run_and_sample(seed: u64, effort: Effort) -> Outcome {
 /// Returns an error message for the user.
 pub fn parse_time(text: &str) -> Result<Duration, String> {
     let seconds = || text.parse().ok().map(Duration::from_secs);
-    let time = parse_duration(text).or_else(seconds);
+    let time = parse_duration(text).ok().or_else(seconds);
     time.ok_or_else(|| format!("{text} is not a duration: write it like 90s, 10m or 1h"))
 }

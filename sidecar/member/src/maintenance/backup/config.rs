@@ -6,10 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use synod_archive::{Error, Location};
 use synod_log::ClusterId;
-use tokio::io::AsyncReadExt;
+use synod_net::runtime::blocking::run_blocking;
 
-/// Largest backup file, in bytes.
-const MAX_FILE_BYTES: u64 = 64 << 10;
 const INTERVALS: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_hours(1);
 /// The bounds of the other durations.
 const PERIODS: RangeInclusive<Duration> = Duration::from_secs(1)..=synod_paxos::types::settings::MAX_DURATION;
@@ -78,12 +76,12 @@ impl Default for BackupConfig {
 }
 
 fn duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    humantime::parse_duration(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+    synod_input::parse_duration(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
 }
 
 fn optional_duration<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Duration>, D::Error> {
     let text = Option::<String>::deserialize(deserializer)?;
-    text.map(|text| humantime::parse_duration(&text).map_err(serde::de::Error::custom)).transpose()
+    text.map(|text| synod_input::parse_duration(&text).map_err(serde::de::Error::custom)).transpose()
 }
 
 impl BackupConfig {
@@ -151,10 +149,8 @@ impl ConfigSource {
 
 async fn read_file(path: &Path) -> Result<BackupFile, Error> {
     let invalid = |why: &dyn std::fmt::Display| Error::config("config", format!("{}: {why}", path.display()));
-    let mut text = String::new();
-    match async { tokio::fs::File::open(path).await?.take(MAX_FILE_BYTES).read_to_string(&mut text).await }
-        .await
-    {
+    let owned_path = path.to_owned();
+    let text = match run_blocking(move || synod_input::text::read_file(&owned_path)).await {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(BackupFile::default()),
         read => read.map_err(|error| invalid(&error))?,
     };

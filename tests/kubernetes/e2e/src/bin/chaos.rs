@@ -4,14 +4,14 @@ use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use synod_e2e::chaos;
-use synod_types::parse_duration;
+use synod_input::parse_duration;
 
 const USAGE: &str =
     "chaos: use `make suite NAME=chaos FOR=10m`, with s, m or h, and SEED=7 to repeat a run's choices";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let span = arguments.first().and_then(|text| parse_duration(text));
+    let span = arguments.first().and_then(|text| parse_duration(text).ok());
     let seed = match arguments.get(1) {
         Some(text) => text.parse().ok(),
         None => SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|since| since.as_secs()),

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
-use synod_types::parse_duration;
+use synod_input::parse_duration;
 use synod_types::retention::RuleFields;
 
 use crate::members::{Jobs, Log};
@@ -49,7 +49,7 @@ pub(super) fn text(value: &Value) -> &str {
 
 /// A count, or a duration in seconds. Null is no limit.
 fn parse_limit(limit: &Value) -> u64 {
-    limit.as_u64().or_else(|| Some(parse_duration(limit.as_str()?)?.as_secs())).unwrap_or(u64::MAX)
+    limit.as_u64().or_else(|| Some(parse_duration(limit.as_str()?).ok()?.as_secs())).unwrap_or(u64::MAX)
 }
 
 /// For how many seconds, and behind how many entries of the log, a stream of the category keeps an entry of this type. The
