@@ -22,6 +22,7 @@ mod full_disk;
 mod guides;
 mod history;
 mod http;
+mod import;
 mod lost_quorum;
 mod machine_commands;
 mod machine_rollbacks;

@@ -115,6 +115,11 @@ impl Catalog {
             .map_while(|name| if let Name::Checkpoint(part) = name { Some(*part) } else { None })
     }
 
+    /// Whether every part of a checkpoint is listed.
+    pub fn has_checkpoint(&self, checkpoint: Checkpoint) -> bool {
+        self.missing_part(checkpoint).is_none()
+    }
+
     /// The first part of a checkpoint that is missing; `None` if it is complete.
     pub(crate) fn missing_part(&self, checkpoint: Checkpoint) -> Option<CheckpointPart> {
         CheckpointPart::all(checkpoint).find(|part| !self.contains(Name::Checkpoint(*part)))

@@ -22,6 +22,7 @@ mod directory;
 mod erasures;
 mod error;
 mod expiry;
+pub mod export;
 mod foreign;
 mod format;
 mod frames;

@@ -524,7 +524,10 @@ impl Archive {
     }
 
     /// Passes the parts of a checkpoint to `each` with their offsets; the last one only if the digest matches.
-    pub(crate) async fn get_checkpoint(
+    ///
+    /// # Errors
+    /// If the store fails, a part is missing or damaged, or `each` fails.
+    pub async fn get_checkpoint(
         &self,
         checkpoint: Checkpoint,
         each: impl FnMut(u64, &[u8]) -> Result<()>,

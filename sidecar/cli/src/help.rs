@@ -13,7 +13,7 @@ const ROOT_TEMPLATE: &str = "{about-with-newline}{usage-heading} {usage}\n\n{sub
 /// Every visible command of `admin`, under its heading.
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Monitor", &["members", "cluster-history", "role"]),
-    ("Manage the data", &["retention", "tiering", "purge", "erasure", "grants", "export"]),
+    ("Manage the data", &["retention", "tiering", "purge", "erasure", "grants", "export", "import"]),
     ("Back up and fail over", &["backup", "restore", "demotion"]),
     ("Repair", &["inspect", "fsck", "recover", "abandon-file", "accept-loss", "reset-clock"]),
     (

@@ -19,6 +19,7 @@ mod failure;
 mod filter;
 mod grants;
 mod help;
+mod import;
 mod lock;
 mod logging;
 mod loopback;

@@ -40,7 +40,7 @@ impl Directory {
         Ok(offline)
     }
 
-    fn open_or_copy(&self) -> anyhow::Result<Offline> {
+    pub(super) fn open_or_copy(&self) -> anyhow::Result<Offline> {
         let Some(to) = &self.copy_to else { return Ok(Offline::open(&self.dir, None)?) };
         // Fail before the copy, which may take minutes.
         if let Err(error @ (StorageError::InUse { .. } | StorageError::Missing { .. })) =
@@ -129,7 +129,7 @@ fn state_name(state: &DurableState) -> String {
 }
 
 /// The state as it was written last, or where the log begins; none before a genesis is known.
-fn stored_system(state: &DurableState) -> anyhow::Result<Option<SystemState>> {
+pub(super) fn stored_system(state: &DurableState) -> anyhow::Result<Option<SystemState>> {
     match (&state.genesis, state.system.is_empty()) {
         (_, false) => {
             Ok(Some(SystemState::decode(state.system.clone()).context("the system state is damaged")?))

@@ -75,9 +75,13 @@ async fn print_progress_lines(bar: indicatif::WeakProgressBar) {
     loop {
         tokio::time::sleep(Duration::from_secs(30)).await;
         let Some(bar) = bar.upgrade().filter(|bar| !bar.is_finished()) else { return };
-        if let Some(total @ 1..) = bar.length() {
-            let (done, total) = (HumanBytes(bar.position()), HumanBytes(total));
-            super::failure::print_stderr(format_args!("{}: {done} of {total}", bar.message()));
+        let (message, done) = (bar.message(), HumanBytes(bar.position()));
+        match bar.length() {
+            Some(0) => {}
+            Some(total) => {
+                super::failure::print_stderr(format_args!("{message}: {done} of {}", HumanBytes(total)))
+            }
+            None => super::failure::print_stderr(format_args!("{message}: {done}")),
         }
     }
 }

@@ -11,9 +11,11 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// An application's state at an index, as the log lists it. Its bytes are stored outside the log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Checkpoint {
     /// The last entry that the state includes.
     #[n(0)]
@@ -88,7 +90,8 @@ impl CheckpointOperation {
 const IDLE_SPANS: usize = 16;
 
 /// The checkpoints of one name.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Series {
     /// Who saved the first one.
     #[cbor(n(0), with = "crate::encoding::shared")]
@@ -102,6 +105,7 @@ struct Series {
     /// The spans in which the name's machine had no input: from the index of a checkpoint to the last index for which it stands.
     /// A span outlasts its checkpoint in this list, because the archive may still need that checkpoint.
     #[cbor(n(3), skip_if = "is_default")]
+    #[serde(default)]
     idle: BTreeMap<Index, Index>,
 }
 
@@ -117,7 +121,8 @@ impl Series {
 }
 
 /// The newest checkpoints of each name. It is copied on write, so a clone is cheap to make and to compare with its source.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(transparent)]
 #[cbor(transparent)]
 pub struct Checkpoints(#[cbor(n(0), with = "crate::encoding::shared")] Arc<BTreeMap<String, Series>>);
 

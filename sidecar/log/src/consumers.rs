@@ -12,6 +12,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// An operation on a consumer.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
@@ -114,7 +115,8 @@ impl ConsumerOperation {
 }
 
 /// When a consumer is removed, in log time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Lease {
     #[n(0)]
     expiry: Duration,
@@ -124,7 +126,8 @@ struct Lease {
 }
 
 /// The registered consumers.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Consumers {
     /// The last index that each has processed, by name.
     #[n(0)]

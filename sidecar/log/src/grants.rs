@@ -12,9 +12,11 @@ use crate::violation::{Violation, ensure_le};
 use alloc::collections::BTreeMap;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A grant, and its share of each table.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Share {
     /// The grant.
     #[cbor(n(0), with = "crate::encoding::shared")]
@@ -86,7 +88,8 @@ impl GrantOperation {
 }
 
 /// How long a grant may hold back retention.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct HoldLimit {
     #[n(0)]
     pub(crate) limit: Duration,
@@ -96,7 +99,8 @@ pub(crate) struct HoldLimit {
 }
 
 /// The grants whose retention holds are limited.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(transparent)]
 #[cbor(transparent)]
 pub struct HoldLimits(#[cbor(n(0), with = "crate::encoding::shared")] BTreeMap<GrantName, HoldLimit>);
 

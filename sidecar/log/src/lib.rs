@@ -18,6 +18,7 @@
 //! | [`grants`] | each remote client's share of the state |
 //! | [`membership`], [`settings`], [`backup`] | the members, the replicated settings, archives and switchovers |
 //! | [`state_machine`] | the state of all features together, and the dispatch of a [`value`] to them |
+//! | [`export`] | the state as text, and the log that an import builds from it |
 //! | [`encoding`], [`limits`], [`names`] | the bytes, and the bounds of all input |
 #![no_std]
 #![forbid(unsafe_code)]
@@ -69,6 +70,7 @@ pub mod consumers;
 pub mod deletion;
 pub mod encoding;
 mod entry;
+pub mod export;
 pub mod grants;
 pub mod history;
 pub mod limits;

@@ -10,9 +10,11 @@ pub use crate::terms::{
 use alloc::string::String;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// One alternative of a query. At least one of its lists is not empty.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct QueryItem<T = String> {
     /// The entry has any of these types; empty for any type.
     #[n(0)]
@@ -23,7 +25,8 @@ pub struct QueryItem<T = String> {
 }
 
 /// Selects the entries that match any of its items, or every entry if it has none.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Query<T = String> {
     /// At most [`limits::QUERY_ITEMS`] items, with at most [`limits::QUERY_TERMS`] types and tags together.
     #[n(0)]

@@ -15,6 +15,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// Outcomes leave one part in this many of a share free, so that clients which never acknowledge lock no new one out.
 const OPEN_RESERVE_DIVISOR: usize = 8;
@@ -76,7 +77,8 @@ pub enum Identity {
 }
 
 /// The outcome of an append, remembered if the command is in a session.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
 #[cbor(flat)]
 pub(crate) enum Outcome {
     /// The entries were appended at these indexes.
@@ -119,15 +121,18 @@ pub(crate) enum Outcome {
 }
 
 /// An outcome, with the [`digest`](crate::appends::Append::digest) of its append.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct CachedOutcome {
     #[n(0)]
+    #[serde(with = "crate::encoding::text::digest")]
     pub(crate) digest: u128,
     #[n(1)]
     pub(crate) outcome: Outcome,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Session {
     /// The grant that opened it.
     #[n(0)]
@@ -159,19 +164,23 @@ struct Usage {
 
 /// The table of sessions. Invariant: `records` counts sessions and their commands. The table exceeds its limit by at most
 /// one record per session.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Sessions {
     #[n(0)]
     last_id: u64,
     #[n(1)]
     open: BTreeMap<SessionId, Session>,
     #[cbor(skip)]
+    #[serde(skip)]
     records: usize,
     /// Sessions in the order of their last use; derived.
     #[cbor(skip)]
+    #[serde(skip)]
     by_use: BTreeSet<(Duration, SessionId)>,
     /// The grants that have a session; derived.
     #[cbor(skip)]
+    #[serde(skip)]
     by_grant: BTreeMap<GrantName, Usage>,
 }
 

@@ -5,12 +5,16 @@ use crate::types::Index;
 use alloc::string::String;
 use core::hash::Hasher as _;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use siphasher::sip::SipHasher13;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The hash of a tag, a type or an idempotency key: what the conflict window and the tag index store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode, Serialize, Deserialize,
+)]
+#[serde(transparent)]
 #[cbor(transparent)]
 pub struct TermHash(#[n(0)] pub u64);
 
@@ -102,9 +106,14 @@ impl TermHash {
 }
 
 /// The secret with which a log hashes names. Anyone who knows it can search for names that collide.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Encode, Decode, Serialize, Deserialize)]
+#[serde(transparent)]
 #[cbor(transparent)]
-pub struct TermKey(#[cbor(n(0), with = "minicbor::bytes")] pub [u8; 16]);
+pub struct TermKey(
+    #[cbor(n(0), with = "minicbor::bytes")]
+    #[serde(with = "hex")]
+    pub [u8; 16],
+);
 
 impl core::fmt::Debug for TermKey {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
@@ -115,7 +124,8 @@ impl core::fmt::Debug for TermKey {
 /// The function from names to terms. A log has one for all its life, also after a recovery or a restore, because its history
 /// files store terms (docs: design/appends.md, "Keyed hashes"). It is SipHash-1-3, so that no client can choose a name
 /// that has the term of another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Encode, Decode, Serialize, Deserialize)]
+#[serde(transparent)]
 #[cbor(transparent)]
 pub struct TermHasher(#[n(0)] pub TermKey);
 

@@ -3,6 +3,7 @@
 use core::fmt;
 use core::str::FromStr;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// The text is not a valid id of its kind.
@@ -122,10 +123,30 @@ impl fmt::Debug for Digest {
     }
 }
 
+/// Gives ids the same text in an export as in messages.
+macro_rules! serde_as_text {
+    ($($name:ident),*) => {$(
+        impl Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                alloc::string::String::deserialize(deserializer)?.parse().map_err(serde::de::Error::custom)
+            }
+        }
+    )*};
+}
+
+serde_as_text!(MemberId, ClusterId, Digest);
+
 macro_rules! counter {
     ($(#[$doc:meta])* $name:ident, $short:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode, Serialize, Deserialize)]
+        #[serde(transparent)]
         #[cbor(transparent)]
         pub struct $name(#[n(0)] pub u64);
 
@@ -252,7 +273,10 @@ impl fmt::Debug for Ballot {
 
 /// Wall-clock time at the leader when an entry was proposed: microseconds since the beginning of 1970 (UTC).
 /// Only due times depend on it, and never on one member's clock (docs: design/state.md, "Timers").
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Encode, Decode, Serialize, Deserialize,
+)]
+#[serde(transparent)]
 #[cbor(transparent)]
 pub struct Time(#[n(0)] pub u64);
 

@@ -7,6 +7,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// Maximum number of types and categories in all rules together.
 pub const SELECTORS: usize = 256;
@@ -17,7 +18,8 @@ pub const NAME_BYTES: usize = 255;
 pub const MAX_KEEP_LAST: u64 = 10_000;
 
 /// The entries that a rule governs.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[cbor(flat)]
 pub enum Selector {
     /// Entries of these types, whatever their streams.
@@ -32,7 +34,8 @@ pub enum Selector {
 }
 
 /// How long a rule keeps its entries. Durations are in log time, from 1 s to 100 years.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[cbor(flat)]
 pub enum Lifetime {
     /// Until they are deleted.
@@ -53,7 +56,8 @@ pub enum Lifetime {
 }
 
 /// One retention rule.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Rule {
     /// What it governs.
     #[n(0)]
@@ -65,7 +69,8 @@ pub struct Rule {
 
 /// The retention rules of a log. Without a rule, streams are kept, and entries without tags have the
 /// [default](crate::settings::Retention).
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Policy {
     /// At most one rule for each type and each category.
     #[n(0)]

@@ -4,6 +4,7 @@
 
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// Maximum size of an application entry, in bytes: its payload plus its headers as they are stored.
 pub const ENTRY_BYTES: usize = 1 << 20;
@@ -26,7 +27,8 @@ const MIN_HEARTBEAT: Duration = Duration::from_millis(20);
 const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Election timing. It is replicated, so that all members use the same.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct ElectionSettings {
     /// Interval of the leader's heartbeats; at least 20 ms. Default 100 ms.
     #[n(0)]
@@ -58,7 +60,8 @@ impl ElectionSettings {
 }
 
 /// Limits that decide how an entry is applied. They lie within the bounds above.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Limits {
     /// Maximum payload of an entry, in bytes. The default, [`ENTRY_BYTES`], is also the highest
     /// value.
@@ -87,7 +90,8 @@ impl Default for Limits {
 }
 
 /// The default retention, for entries without a rule. Those beyond any of these bounds may be removed; without a bound none are.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Retention {
     /// Number of newest entries to keep.
     #[n(0)]
@@ -101,7 +105,8 @@ pub struct Retention {
 }
 
 /// The settings in force after an applied slot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Settings {
     /// 1 in the genesis, raised by 1 with each change.
     #[n(0)]

@@ -184,6 +184,12 @@ fn event_sourcing() {
 
 #[test]
 #[ignore = "suite: interop"]
+fn move_a_log() {
+    works("docs/operate/move.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
 fn migrate() {
     works("docs/guides/migrate.md");
 }

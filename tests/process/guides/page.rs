@@ -44,6 +44,7 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/operate/troubleshooting.md",
     "docs/operate/recover.md",
     "docs/operate/backup.md",
+    "docs/operate/move.md",
     "docs/reference/limits.md",
     "docs/start/python.md",
     "docs/guides/streams.md",

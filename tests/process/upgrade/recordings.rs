@@ -4,11 +4,12 @@
 //! The script `record` lists the content of a recording, and `continue` uses each feature again.
 
 use super::{file, run};
-use crate::common::{Cluster, Member, binary, free_address, until};
+use crate::common::{Cluster, Member, binary, free_address, stderr, until};
 use serde_json::{Value, json};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use synod_client::Consistency;
 use tempfile::TempDir;
 
 const KEYS: &str = "--backup-keys-dir=keys";
@@ -145,23 +146,64 @@ async fn continue_volumes(recording: &Path) {
 async fn restore_archive(recording: &Path) {
     let dir = unpack(recording);
     verify_archive(dir.path());
-    let restore = ["admin", "restore", "--from=archive", KEYS, "--to=restored", "--name=restored"];
-    run(binary().args(restore).current_dir(dir.path()));
-    let mut member = Member::new(dir.path(), "restored");
+    let member = restore(dir.path(), "archive", "restored").await;
+    check_restored(recording, dir.path(), member, &[]).await;
+}
+
+async fn restore(dir: &Path, archive: &str, name: &str) -> Member {
+    run(binary()
+        .args(["admin", "restore", "--from", archive, KEYS, "--to", name, "--name", name])
+        .current_dir(dir));
+    let mut member = Member::new(dir, name);
     std::fs::write(&member.peers_file, "").unwrap();
     member.start();
     member.ready().await;
+    member
+}
 
+/// The recorded checkpoints are from before an erasure, so the log is exported only after its applications have saved new ones.
+async fn move_log(recording: &Path) {
+    let dir = unpack(recording);
+    let synod = |arguments: &[&str]| binary().args(arguments).current_dir(dir.path()).output().unwrap();
+    let refused = synod(&["admin", "export", "--format=log", "--archive=archive", KEYS]);
+    assert!(
+        stderr(&refused).contains("is from before the erasure") && refused.stdout.is_empty(),
+        "{refused:?}"
+    );
+
+    let mut old = restore(dir.path(), "archive", "old").await;
+    let tail = old.client().tail(Consistency::Linearizable).await.unwrap().to_string();
+    for name in ["tiered", "sealed", "recent", "dev/app", "gone/app"] {
+        for arguments in [&["fetch", "--name", name, "state"][..], &["save", "--name", name, &tail, "state"]]
+        {
+            run(binary()
+                .arg("checkpoint")
+                .args(arguments)
+                .env("SYNOD_SOCKET", &old.socket)
+                .current_dir(dir.path()));
+        }
+    }
+    stop_and_check(&mut old);
+    let exported = run(binary().args(["admin", "export", "--format=log"]).arg(&old.data_dir));
+    assert!(!exported.contains("\"address\""), "the export has an erased payload");
+    std::fs::write(dir.path().join("log.jsonl"), exported).unwrap();
+    run(binary().args(["admin", "import", "log.jsonl", "--to=imported", KEYS]).current_dir(dir.path()));
+    let member = restore(dir.path(), "imported", "moved").await;
+    check_restored(recording, dir.path(), member, &["checkpoints?"]).await;
+}
+
+/// Compares the answers, except those to requests with a `changed` prefix, and uses each feature.
+async fn check_restored(recording: &Path, dir: &Path, mut member: Member, changed: &[&str]) {
     // A restore raises the tokens of locks, and ends the leases of jobs.
     let mut ignored = VOLATILE_FIELDS.to_vec();
     ignored.extend(["token", "leased"]);
     let ended_lease = ["queues/leased/jobs?state=leased", "queues/leased/jobs?state=available"];
     for (request, response) in answers(recording) {
-        if !ended_lease.contains(&request.as_str()) {
+        if !ended_lease.iter().chain(changed).any(|prefix| request.starts_with(prefix)) {
             assert_answer(&member, &request, &response, &ignored).await;
         }
     }
-    run(&mut continue_script(dir.path(), &member));
+    run(&mut continue_script(dir, &member));
     stop_and_check(&mut member);
 }
 
@@ -178,6 +220,14 @@ async fn continues_the_volumes_of_each_release() {
 async fn restores_the_archive_of_each_release() {
     for recording in recordings() {
         restore_archive(&recording).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn exports_and_imports_the_log_of_each_release() {
+    for recording in recordings() {
+        move_log(&recording).await;
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod damage;
 mod erasures;
+mod export;
 mod forks;
 mod history;
 mod lifecycle;

@@ -4,8 +4,8 @@ mod cluster;
 
 use crate::connect::OrDataDir;
 use crate::{
-    admin_request, backup, demotion, erasure, export, grants, offline, purge, recover, retention, role,
-    status, tiering, wait,
+    admin_request, backup, demotion, erasure, export, grants, import, offline, purge, recover, retention,
+    role, status, tiering, wait,
 };
 use clap::Subcommand;
 use std::io::Write;
@@ -33,8 +33,10 @@ pub(crate) enum Command {
     /// List what the grants of remote clients hold in the log, and release it.
     #[command(subcommand)]
     Grants(grants::Command),
-    /// Export a log or its backup as Parquet, or a data directory as lines of JSON.
+    /// Export a whole log or its entries as lines of JSON, or its entries as Parquet.
     Export(Box<export::Options>),
+    /// Build a backup archive from an export, or from any system's entries as lines of JSON.
+    Import(import::Options),
     /// Save a running log, and list, verify and prune archives.
     #[command(subcommand)]
     Backup(backup::Command),
@@ -77,6 +79,7 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
         Command::Erasure(command) => erasure::run(command).await,
         Command::Grants(command) => grants::run(command).await,
         Command::Export(options) => export::run(*options).await,
+        Command::Import(options) => import::run(options).await,
         Command::Backup(command) => backup::run(command).await,
         Command::Restore(options) => backup::restore(options).await,
         Command::Demotion(command) => demotion::run(command).await,

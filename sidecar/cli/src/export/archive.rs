@@ -70,7 +70,7 @@ async fn find_tombstones(archive: &Archive, tail: &Tail, after: Index) -> anyhow
 }
 
 /// The reader works for as long as the directory exists.
-async fn download(
+pub(super) async fn download(
     archive: &Archive,
     file: &HistoryFile,
     copy: LocalCopy,

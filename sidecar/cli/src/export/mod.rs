@@ -1,15 +1,17 @@
-//! `export`: a stopped member's entries as JSON lines, or those of a running log or an archive as Parquet (docs:
-//! guides/analytics.md).
+//! `export`: a stopped member's entries as JSON lines, those of a running log or an archive as Parquet (docs:
+//! guides/analytics.md), or a whole log for an import (docs: operate/move.md).
 
 mod archive;
 mod columns;
 mod dataset;
+mod volume;
+mod whole_log;
 
 use crate::backup::StoreOptions;
 use crate::connect::{Member, print_json};
 use crate::failure::print_done;
 use crate::{Format, offline, units};
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::{Args, ValueEnum};
 use dataset::{Dataset, Extent, Report};
 use futures::TryStreamExt;
@@ -20,12 +22,17 @@ use synod_client::{Client, Consistency, ReadOptions, Start};
 const EXAMPLES: &str = "Examples:
   synod admin export --format parquet --to s3://lake/shop
   synod admin export --format parquet --to lake --archive s3://backups/prod/shop
-  synod admin export /data > entries.jsonl";
+  synod admin export /data > entries.jsonl
+  synod admin export --format log /data > log.jsonl
+  synod admin export --format log --archive s3://backups/prod/shop > log.jsonl";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum FileFormat {
     /// A line of JSON for each entry of DIR, on standard output.
     Jsonl,
+    /// All of the log in DIR or --archive, for `synod admin import`: its entries, queues, checkpoints and other state. It is written
+    /// to standard output.
+    Log,
     /// Files in --to, from the running log or from --archive. A later run adds only what is new.
     Parquet,
 }
@@ -33,8 +40,8 @@ enum FileFormat {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Options {
-    /// For jsonl: the member's data directory. The member must be stopped; nothing is written to it.
-    #[arg(required_unless_present_any = ["to", "format"], conflicts_with_all = ["to", "archive", "output", "file_bytes"])]
+    /// For jsonl and log: the member's data directory. The member must be stopped; nothing is written to it.
+    #[arg(required_unless_present_any = ["to", "format"], conflicts_with_all = ["to", "output", "file_bytes"])]
     dir: Option<PathBuf>,
     /// The format of the entries.
     #[arg(long, value_enum, default_value_t = FileFormat::Jsonl)]
@@ -45,7 +52,8 @@ pub(crate) struct Options {
     /// The first index of DIR to print.
     #[arg(long, default_value_t = 1, value_name = "INDEX", conflicts_with = "to")]
     from: u64,
-    /// Read the backup at this URL instead of the running log: its newest log, or that of --log-id.
+    /// Read the backup at this URL instead of the running log: its newest log, or that of --log-id. With --format log and
+    /// DIR, only the history that a tiered log has evicted is read from there.
     #[arg(long, value_name = "URL")]
     archive: Option<String>,
     /// The branch, if the archive has forked; `backup list` shows them.
@@ -103,15 +111,40 @@ impl Destination {
 }
 
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    if options.format == FileFormat::Jsonl {
-        let Options { dir: Some(dir), copy_to, from, .. } = options else {
-            bail!("JSON lines need a data directory: name one, or use --format parquet");
-        };
-        return offline::export(&offline::ExportOptions {
-            directory: offline::Directory { dir, copy_to },
-            from,
-        });
+    match options.format {
+        FileFormat::Jsonl => export_entries(options),
+        FileFormat::Log => export_whole_log(options).await,
+        FileFormat::Parquet => export_parquet(options).await,
     }
+}
+
+fn export_entries(options: Options) -> anyhow::Result<()> {
+    let Options { dir: Some(dir), archive: None, copy_to, from, .. } = options else {
+        bail!("JSON lines need a data directory, and no --archive: name one, or use --format log or parquet");
+    };
+    offline::export(&offline::ExportOptions { directory: offline::Directory { dir, copy_to }, from })
+}
+
+async fn export_whole_log(options: Options) -> anyhow::Result<()> {
+    ensure!(
+        options.destination.to.is_none() && options.from == 1,
+        "--format log writes all of a log to standard output: remove --to and --from"
+    );
+    let repository = options.archive.as_ref().map(|url| options.store.open(url)).transpose()?;
+    let source = match (options.dir, repository) {
+        (Some(dir), repository) => {
+            whole_log::Source::of_volume(&offline::Directory { dir, copy_to: options.copy_to }, repository)?
+        }
+        (None, Some(repository)) => {
+            let archive = repository.select(options.member.socket.log_id()).await?;
+            whole_log::Source::of_archive(archive.with_branch(options.branch)).await?
+        }
+        (None, None) => bail!("--format log needs the data directory of a stopped member, or --archive"),
+    };
+    source.export().await
+}
+
+async fn export_parquet(options: Options) -> anyhow::Result<()> {
     let (to, file_bytes) = (options.destination.open()?, options.destination.file_bytes);
     let report = match &options.archive {
         Some(url) => {

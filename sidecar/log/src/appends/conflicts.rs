@@ -54,6 +54,15 @@ impl PartialEq for ConflictWindow {
 impl Eq for ConflictWindow {}
 
 impl ConflictWindow {
+    /// An empty window after `last_index`, which leaves all earlier entries to the members' indexes.
+    pub(crate) fn after(last_index: Index) -> ConflictWindow {
+        ConflictWindow {
+            start: last_index,
+            first_indexed: last_index.min(Index(1)),
+            ..ConflictWindow::default()
+        }
+    }
+
     /// The first and the last index of the whole log that have terms; (0, 0) if there is none.
     pub fn indexed_range(&self) -> (Index, Index) {
         (self.first_indexed, self.postings.back().map_or(self.start, |newest| newest.index))

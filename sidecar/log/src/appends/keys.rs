@@ -7,9 +7,11 @@ use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A keyed entry: its index and its log time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct KeyedEntry {
     #[n(0)]
     index: Index,
@@ -18,7 +20,8 @@ struct KeyedEntry {
 }
 
 /// The newest keyed entry of the log, and the newest one before each snapshot point.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct IndexedKeys {
     #[n(0)]
     newest: KeyedEntry,

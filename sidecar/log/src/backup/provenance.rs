@@ -8,18 +8,21 @@ use crate::types::ClusterId;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The number of switchovers through which a log id stays valid.
 const MAX_PREDECESSORS: usize = 64;
 
 /// The operator's record of what the spec owns. The log does not interpret it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct SpecRecord {
     /// The number of times that it was written.
     #[n(0)]
     pub version: u64,
     /// At most [`SpecRecord::MAX_BYTES`].
     #[cbor(n(1), with = "crate::encoding::byte_string")]
+    #[serde(with = "crate::encoding::text::base64")]
     pub data: Bytes,
 }
 

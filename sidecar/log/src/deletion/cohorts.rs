@@ -17,12 +17,14 @@ use crate::types::Index;
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// More cohorts wait only while a purge is held up. The oldest two are then merged, since both are due.
 pub(crate) const MAX_BOUNDARIES: usize = 16;
 
 /// The end of a cohort. The newest cohort has none yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(crate) struct Boundary {
     /// The cohort's last deletion.
     #[n(0)]

@@ -13,6 +13,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// Which cursor of a type or a category an expiry advances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
@@ -33,7 +34,10 @@ pub enum Lane {
 }
 
 /// How far deletions are followed up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize,
+)]
+#[serde(default, deny_unknown_fields)]
 pub struct DeletionCursor {
     /// All deletions up to this index are.
     #[n(0)]

@@ -8,11 +8,13 @@ use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A revoked grant keeps its record until the purge, so there may be more records than grants.
 const MAX_RECORDS: usize = 4 * limits::GRANTS;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct Record {
     #[n(0)]
     pending: u64,
@@ -49,7 +51,8 @@ impl Record {
 }
 
 /// The pending deletions of each grant that has any.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct DeletionShares {
     #[cbor(n(0), with = "crate::encoding::shared")]
     records: BTreeMap<GrantName, Record>,

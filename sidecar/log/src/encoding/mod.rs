@@ -13,6 +13,7 @@ mod append;
 pub(crate) mod batch;
 mod entry_list;
 mod primitives;
+pub(crate) mod text;
 
 pub use entry_list::EntryList;
 pub use primitives::{DecodeError, Reader, Writer};

@@ -10,9 +10,13 @@ use crate::types::{Index, Time};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The place of a job in the order of its queue's scan.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize,
+)]
+#[serde(default, deny_unknown_fields)]
 pub struct JobPosition {
     /// The jiffy at which it is due; 0 if it is no timer.
     #[n(0)]
@@ -25,13 +29,13 @@ pub struct JobPosition {
 /// The request stays beside its resolution, so that a retry has the same digest. The size is fixed, so that the resolution
 /// takes no entry over a limit.
 #[derive(Clone, Copy, Default)]
-struct DueField {
-    is_delay: bool,
-    requested: u64,
-    is_resolved: bool,
+pub(super) struct DueField {
+    pub(super) is_delay: bool,
+    pub(super) requested: u64,
+    pub(super) is_resolved: bool,
     /// Whether the time was in the future.
-    is_timer: bool,
-    time: u64,
+    pub(super) is_timer: bool,
+    pub(super) time: u64,
 }
 
 impl DueField {
@@ -42,7 +46,7 @@ impl DueField {
         Some(DueField { is_delay, requested, is_resolved, is_timer, time })
     }
 
-    fn encode(self) -> Bytes {
+    pub(super) fn encode(self) -> Bytes {
         let mut w = Writer::with_capacity(17);
         w.u64(self.requested);
         w.u64(self.time);
@@ -70,7 +74,7 @@ impl Entry {
         Entry { fields: self.fields.with(DUE, Some(&field.encode())), ..self }
     }
 
-    fn due_field(&self) -> Option<DueField> {
+    pub(super) fn due_field(&self) -> Option<DueField> {
         DueField::parse(self.fields.find(DUE)?)
     }
 

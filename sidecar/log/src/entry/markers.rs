@@ -112,12 +112,12 @@ impl Entry {
         self.index_in(CHANGED_BY).max(self.redacted_by())
     }
 
-    fn index_in(&self, field: u8) -> Index {
+    pub(super) fn index_in(&self, field: u8) -> Index {
         let bytes = self.fields.find(field).and_then(<[u8]>::first_chunk);
         bytes.map_or(Index(0), |bytes| Index(u64::from_le_bytes(*bytes)))
     }
 
-    fn with_index(self, field: u8, index: Index) -> Entry {
+    pub(super) fn with_index(self, field: u8, index: Index) -> Entry {
         Entry { fields: self.fields.with(field, Some(&index.0.to_le_bytes())), ..self }
     }
 
@@ -216,6 +216,15 @@ impl Entry {
         Entry { payload: Bytes::new(), grant: self.grant.clone(), following: self.following, fields }
             .with_index(REDACTED_BY, first_erasure)
             .with_system_kind(SystemEntryKind::Redacted)
+    }
+
+    /// As [`Entry::redacted`], for an entry whose erasure is not purged yet. It keeps the digests of its former streams, by
+    /// which that erasure finds it, and a hash of its key.
+    pub(crate) fn without_erased_data(&self, erasure: Index, hasher: TermHasher) -> Entry {
+        let mut remains = self.redacted(erasure);
+        remains.fields = remains.fields.with(FORMER_TAGS, self.fields.find(FORMER_TAGS));
+        remains.keep_hashed_key(self, hasher);
+        remains
     }
 
     /// The entry without its key record.

@@ -4,11 +4,13 @@ mod fields;
 mod headers;
 mod jobs;
 mod markers;
+mod record;
 mod tags;
 
 pub use headers::HeaderError;
 pub use jobs::JobPosition;
 pub use markers::SystemEntryKind;
+pub use record::{EntryRecord, RecordError};
 pub use tags::KeyRecord;
 
 use crate::encoding::{DecodeError, Decoded, Encoded};

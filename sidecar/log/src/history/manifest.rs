@@ -1,15 +1,20 @@
 //! The manifest: the files that hold the sealed entries.
 
 use super::garbage::GarbageEstimate;
+use crate::entry::Entry;
 use crate::limits;
 use crate::types::{Digest, Index};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The indexes `(after, through]`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize,
+)]
+#[serde(default, deny_unknown_fields)]
 pub struct Range {
     /// The index before the first.
     #[n(0)]
@@ -175,6 +180,14 @@ pub struct Expiry {
 }
 
 impl Expiry {
+    /// Records what the tables of a file do not tell of its next entry.
+    pub(crate) fn note_written(&mut self, index: Index, entry: &Entry) {
+        if entry.key_record().is_some() {
+            self.last_key = index;
+        }
+        self.has_former_tags |= !entry.former_tags().is_empty() || entry.redacted_stream().is_some();
+    }
+
     /// Whether the file is examined again and again, because no deadline tells when its entries can go.
     pub(crate) fn is_examined_periodically(&self) -> bool {
         self.streams_through.is_some() || self.held_by_readers.is_some() || self.held_by_queues.is_some()
@@ -236,6 +249,13 @@ impl HistoryFile {
             layout,
             remote,
         }
+    }
+
+    /// Counts an entry of a file that no task has written.
+    pub fn count(&mut self, index: Index, entry: &Entry) {
+        self.entries += 1;
+        self.entry_bytes += entry.size() as u64;
+        self.expiry.note_written(index, entry);
     }
 
     /// Whether members may have only its tables.

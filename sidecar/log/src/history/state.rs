@@ -11,6 +11,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// What a member has reported of its volume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
@@ -47,7 +48,8 @@ pub struct Tiering {
 }
 
 /// One sweep over the files, oldest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Purge {
     /// It applies the deletions up to this index.
     #[n(0)]
@@ -67,7 +69,8 @@ pub struct Purge {
 }
 
 /// The progress of deletions. Its size does not depend on their number.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Deletions {
     /// The newest deletion.
     #[n(0)]
@@ -95,6 +98,7 @@ pub struct Deletions {
     pub trimmed: Index,
     /// The same for the objects in the archive of the trim hold.
     #[n(8)]
+    #[serde(skip)]
     pub archive_purged: Index,
     /// How often a file was given up that may have had pending tombstones. Each member then reloads its table.
     #[n(9)]

@@ -6,6 +6,7 @@ use alloc::string::String;
 use bytes::Bytes;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The format level from which a holder can change its value.
 const VALUE_CHANGE_LEVEL: u32 = 13;
@@ -22,13 +23,15 @@ pub struct LockToken {
 }
 
 /// What a client that wants a lock says of itself.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct LockRequest {
     /// The id by which retries are recognized.
     #[n(0)]
     pub holder: String,
     /// What others see while it holds the lock.
     #[cbor(n(1), with = "crate::encoding::byte_string")]
+    #[serde(with = "crate::encoding::text::base64")]
     pub value: Bytes,
     /// How long it holds the lock, or waits for it, without a renewal; at most [`limits::LOCK_FIRST_TTL`].
     #[n(2)]

@@ -24,9 +24,11 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A holder or a waiter.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Contender {
     /// Its first request, with the longest TTL that it has asked for.
     #[n(0)]
@@ -52,7 +54,8 @@ impl Contender {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct Lock {
     /// The token of the first contender.
     #[n(0)]
@@ -75,7 +78,8 @@ impl Lock {
 }
 
 /// The locks that are held.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Locks {
     #[n(0)]
     by_name: BTreeMap<String, Lock>,
@@ -87,11 +91,14 @@ pub struct Locks {
     value_changes: Option<u64>,
     /// The next expiry in each lock. Derived.
     #[cbor(skip)]
+    #[serde(skip)]
     expiries: BTreeSet<(Duration, String)>,
     /// The number of contenders of each owner that has any. Derived.
     #[cbor(skip)]
+    #[serde(skip)]
     records: BTreeMap<Owner, usize>,
     #[cbor(skip)]
+    #[serde(skip)]
     changes: HolderChanges,
 }
 

@@ -16,8 +16,10 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Round {
     #[n(0)]
     pub(super) id: u64,
@@ -31,7 +33,8 @@ pub(super) struct Round {
 }
 
 /// The outcome of a round, against which a replica is compared that reaches its index later.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Verdict {
     #[n(0)]
     pub(super) id: u64,
@@ -42,7 +45,8 @@ pub(super) struct Verdict {
     references: Vec<Reference>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Reference {
     /// The oldest replica's release among those that had the fingerprint.
     #[n(0)]
@@ -63,7 +67,8 @@ pub(super) struct Divergence {
     pub(super) after: Index,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct Comparisons {
     /// The id of the newest round.
     #[n(0)]

@@ -14,6 +14,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A machine whose commands use more categories gets the deletions of all.
 pub(super) const MAX_CATEGORIES: usize = 256;
@@ -21,7 +22,8 @@ pub(super) const MAX_CATEGORIES: usize = 256;
 const MAX_ERAS: usize = 8;
 
 /// The entries that a machine gets.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Input {
     /// Ascending, and never empty.
     #[n(0)]
@@ -35,7 +37,8 @@ pub struct Input {
 }
 
 /// The rule for the entries after an index, up to the next era.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Era {
     #[n(0)]
     after: Index,

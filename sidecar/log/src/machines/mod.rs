@@ -41,14 +41,17 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use comparison::Comparisons;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The machines, in the order of their names. A clone is cheap to make and to compare with its source.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(transparent)]
 #[cbor(transparent)]
 pub struct Machines(#[n(0)] Vec<Machine>);
 
 /// One machine. The fields that change with every command are outside the shared record, so that an append copies nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Machine {
     #[cbor(n(0), with = "crate::encoding::shared")]
     record: Arc<Record>,
@@ -60,7 +63,8 @@ pub struct Machine {
     last_erasure: Index,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Record {
     #[n(0)]
     name: String,
@@ -80,7 +84,8 @@ struct Record {
     origins: BTreeMap<Index, Origin>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Registration {
     /// The last index at that time. Apply has seen only the later entries, so a member must survey the earlier ones.
     #[n(0)]
@@ -96,7 +101,8 @@ struct Registration {
 }
 
 /// Where a checkpoint came from.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct Origin {
     /// `None` if a client has saved it without a ticket.
     #[n(0)]

@@ -5,9 +5,11 @@ use crate::types::{Digest, Index};
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// Stands for a replica's state.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Fingerprint {
     /// True if it is made from the machine's digest. Otherwise it is made from a snapshot, and equal states may differ in it.
     #[n(0)]
@@ -18,7 +20,8 @@ pub struct Fingerprint {
 }
 
 /// What a replica has answered in a round.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Observation {
     /// Which replica.
     #[n(0)]

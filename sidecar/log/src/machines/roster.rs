@@ -14,13 +14,15 @@ use alloc::vec::Vec;
 use core::cmp::Ordering;
 use core::fmt;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 const MAX_RELEASES: usize = 32;
 const MAX_STOPS: usize = 16;
 const MAX_PODS: usize = 256;
 
 /// Identifies a replica.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ReplicaName {
     /// Random, and new with each start.
     #[n(0)]
@@ -34,7 +36,8 @@ pub struct ReplicaName {
 }
 
 /// A live replica.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Listed {
     /// Which one it is.
     #[n(0)]
@@ -48,7 +51,8 @@ pub struct Listed {
 }
 
 /// The replicas of one member that have the same query.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Group {
     /// The commands that they can apply.
     #[n(0)]
@@ -59,7 +63,8 @@ pub struct Group {
 }
 
 /// What the comparisons say of a live replica.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[cbor(flat)]
 pub enum Standing {
     /// It has not been compared, or has never agreed.
@@ -78,7 +83,8 @@ pub enum Standing {
 }
 
 /// Why a replica has stopped. No cause has an application's message, because nothing could erase personal data from here.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[cbor(flat)]
 pub enum Cause {
     /// Its digest differs from that of the other replicas.
@@ -127,7 +133,8 @@ impl Cause {
 }
 
 /// A replica that has stopped. It is displayed as a sentence that says why, and what to do.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Stop {
     /// Which one it was.
     #[n(0)]
@@ -209,7 +216,8 @@ impl fmt::Display for Stop {
 }
 
 /// Whether the digests of a release show a divergence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[cbor(index_only)]
 pub(super) enum Trust {
     /// None of its digests was ever equal to that of another process.
@@ -222,7 +230,8 @@ pub(super) enum Trust {
     Unstable,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub(super) struct Release {
     /// An older release has a lower number.
     #[n(0)]
@@ -250,7 +259,8 @@ pub(super) struct Release {
 }
 
 /// The replicas of a machine.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Roster {
     #[n(0)]
     members: BTreeMap<MemberId, Vec<Group>>,

@@ -9,11 +9,13 @@ use super::roster::Cause;
 use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 const MAX_SKIPPED: usize = 1_024;
 const MAX_GAPS: usize = 64;
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct Skips {
     /// Nothing is known of the entries up to this index, unless they are in `skipped`.
     #[n(0)]

@@ -16,6 +16,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// What a claim with some id gets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,12 +30,14 @@ pub enum ClaimStatus {
 }
 
 /// The last [`limits::USED_CLAIMS`] ids that have leased jobs or were cancelled.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct UsedClaims {
     #[n(0)]
     oldest_first: VecDeque<ClaimId>,
     /// Derived.
     #[cbor(skip)]
+    #[serde(skip)]
     index: BTreeSet<ClaimId>,
 }
 

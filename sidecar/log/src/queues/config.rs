@@ -13,6 +13,7 @@ use alloc::string::String;
 use core::ops::RangeInclusive;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -30,7 +31,8 @@ fn jitter(job: Index, attempts: u32, range: Duration) -> Duration {
 }
 
 /// The configuration of a queue. Durations are in log time.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct QueueConfig {
     /// The entries that are jobs; at most [`limits::QUEUE_QUERY_BYTES`].
     #[n(0)]

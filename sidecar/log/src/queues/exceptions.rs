@@ -3,9 +3,11 @@
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// An outcome that needs a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[cbor(index_only)]
 pub(super) enum Exception {
     #[n(0)]
@@ -17,7 +19,8 @@ pub(super) enum Exception {
     CancelledDead,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct Outcomes {
     /// The [`QUEUE_OUTCOMES`](crate::limits::QUEUE_OUTCOMES) exceptions with the highest indexes.
     #[n(0)]

@@ -10,9 +10,11 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// An entry that is a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Match {
     /// Its index.
     #[n(0)]
@@ -36,7 +38,8 @@ impl Match {
 }
 
 /// A position in each lane.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Cursor {
     /// It has passed the ordinary jobs up to this index.
     #[n(0)]
@@ -84,7 +87,8 @@ impl Cursor {
 }
 
 /// The jobs of one group that its queue's scan has skipped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Backlog {
     /// The group's own cursor.
     #[n(0)]
@@ -104,7 +108,8 @@ impl Backlog {
 }
 
 /// A queue's query for a range of the log, which ends where the next one begins.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct QueryVersion {
     /// It applies to the entries after this index.
     #[n(0)]
@@ -115,7 +120,8 @@ pub struct QueryVersion {
 }
 
 /// The timers that a queue had passed when the due clock was rewound. Its scan comes to them a second time.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct FiredTimers {
     /// The end of the log at the rewind.
     #[n(0)]
@@ -129,7 +135,8 @@ pub struct FiredTimers {
 }
 
 /// Decides which entries are the jobs of a queue.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct JobFilter {
     /// At most [`QUEUE_QUERIES`](crate::limits::QUEUE_QUERIES), oldest first.
     #[n(0)]

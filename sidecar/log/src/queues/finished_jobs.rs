@@ -10,9 +10,11 @@ use crate::types::Index;
 use alloc::string::String;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The entries that one query of a queue has matched, up to the queue's last acknowledged job.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct FinishedJobs {
     /// The queue's name.
     #[n(0)]

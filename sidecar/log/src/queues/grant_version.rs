@@ -6,12 +6,14 @@
 
 use crate::types::{ClusterId, Time};
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A recorded time that is further in the future is disregarded, or it would stop the queue until then.
 const MAX_CLOCK_SKEW_MICROS: u64 = 10 * 60 * 1_000_000;
 
 /// Identifies the categories that a grant may read according to one access file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct GrantVersion {
     /// The log whose member has loaded the file. The files of a restored log are unrelated to those of its source.
     #[n(0)]

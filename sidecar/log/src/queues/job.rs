@@ -6,19 +6,23 @@ use crate::query::TermHash;
 use alloc::string::String;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// Identifies a claim and its retries: a hash of the client's grant and of the id that the client chose.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
+#[serde(transparent)]
 #[cbor(transparent)]
 pub struct ClaimId(#[n(0)] pub u64);
 
 /// Identifies the query that a worker has declared: its hash.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode, Serialize, Deserialize)]
+#[serde(transparent)]
 #[cbor(transparent)]
 pub struct DeclarationId(#[n(0)] pub u64);
 
 /// What a job waits for. Times are in log time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[cbor(flat)]
 pub enum JobState {
     /// A claim, and the earlier jobs of its group.
@@ -58,7 +62,8 @@ pub enum JobStatus {
 }
 
 /// An entry that a queue tracks. A snapshot may have 100,000 of them, so it leaves out the fields that have their defaults.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 #[cbor(map)]
 pub struct Job {
     /// See [`Match::group`].
@@ -66,44 +71,55 @@ pub struct Job {
     pub group: Option<TermHash>,
     /// See [`Match::bytes`].
     #[cbor(n(1), skip_if = "is_default")]
+    #[serde(default)]
     pub bytes: u32,
     /// Number of deliveries so far, without those that a demotion, restore or recovery interrupted.
     #[cbor(n(2), skip_if = "is_default")]
+    #[serde(default)]
     pub attempts: u32,
     /// The token of its only valid receipt, if it has one.
     #[n(3)]
     pub token: Option<u64>,
     /// What it waits for.
     #[cbor(n(4), skip_if = "is_default")]
+    #[serde(default)]
     pub state: JobState,
     /// Whether its last attempt follows an expired lease. A queue leases one such job at a time, so that a job which kills
     /// its worker makes no dead letters of those that it has interrupted before.
     #[cbor(n(5), skip_if = "is_default")]
+    #[serde(default)]
     pub is_suspect: bool,
     /// Whether it was cancelled while it ran. Its record stays until its worker reports or its lease ends, so that neither its
     /// group nor `max_leased` lets another job overlap with it.
     #[cbor(n(6), skip_if = "is_default")]
+    #[serde(default)]
     pub is_cancelled: bool,
     /// Available jobs are leased by turn, and then by index.
     #[cbor(n(7), skip_if = "is_default")]
+    #[serde(default)]
     pub(super) turn: u64,
     /// Whether it is a timer that runs early. A marker hides it from scans, so this record is all that the queue has of it.
     #[cbor(n(8), skip_if = "is_default")]
+    #[serde(default)]
     pub(super) is_expedited: bool,
     /// When its last attempt began.
     #[cbor(n(9), skip_if = "is_default")]
+    #[serde(default)]
     pub started: Duration,
     /// The worker of that attempt; may be empty.
     #[cbor(n(10), skip_if = "is_default")]
+    #[serde(default)]
     pub worker: String,
     /// The error of its last failed attempt; may be empty.
     #[cbor(n(11), skip_if = "is_default")]
+    #[serde(default)]
     pub error: String,
     /// The claim that has leased it, while its worker may not have received it.
     #[n(12)]
     pub(super) claim: Option<ClaimId>,
     /// Whether it has come back from a worker unfinished.
     #[cbor(n(13), skip_if = "is_default")]
+    #[serde(default)]
     pub(super) has_returned: bool,
     /// The declaration of the first claim that has passed over the job, because its worker does not know such jobs.
     #[n(14)]

@@ -10,6 +10,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use core::ops::Bound;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A job's turn and index, which give the order of leases.
 pub(super) type Rank = (u64, Index);
@@ -91,7 +92,8 @@ impl Candidates {
 }
 
 /// Jobs by index, and backlogs by group. All other fields are derived from them.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Jobs {
     #[n(0)]
     records: BTreeMap<Index, Job>,
@@ -99,37 +101,50 @@ pub struct Jobs {
     backlogs: BTreeMap<TermHash, Backlog>,
     /// See [`QueueConfig::max_per_group`](super::config::QueueConfig::max_per_group).
     #[cbor(skip)]
+    #[serde(skip)]
     max_per_group: usize,
     /// The groups that have a backlog and wait for nothing but its next job.
     #[cbor(skip)]
+    #[serde(skip)]
     idle: BTreeSet<TermHash>,
     /// Number of those that have no job in `records`.
     #[cbor(skip)]
+    #[serde(skip)]
     bare_idle: usize,
     /// The sum of the groups' `followers`.
     #[cbor(skip)]
+    #[serde(skip)]
     followers: usize,
     /// Number of backlogs whose groups have no job in `records`.
     #[cbor(skip)]
+    #[serde(skip)]
     bare_backlogs: usize,
     /// Number of jobs in all backlogs.
     #[cbor(skip)]
+    #[serde(skip)]
     blocked: u64,
     #[cbor(skip)]
+    #[serde(skip)]
     cancelled: usize,
     #[cbor(skip)]
+    #[serde(skip)]
     candidates: Candidates,
     /// The log time at which each lease or backoff ends.
     #[cbor(skip)]
+    #[serde(skip)]
     deadlines: BTreeSet<(Duration, Index)>,
     #[cbor(skip)]
+    #[serde(skip)]
     groups: BTreeMap<TermHash, Group>,
     /// The jobs that have a [`Job::claim`].
     #[cbor(skip)]
+    #[serde(skip)]
     by_claim: BTreeSet<(ClaimId, Index)>,
     #[cbor(skip)]
+    #[serde(skip)]
     leased: usize,
     #[cbor(skip)]
+    #[serde(skip)]
     leased_after_passing_over: usize,
 }
 

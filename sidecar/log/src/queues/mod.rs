@@ -80,9 +80,11 @@ use alloc::collections::VecDeque;
 use alloc::string::String;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// All queues of the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Queues {
     #[n(0)]
     by_name: BTreeMap<String, Queue>,

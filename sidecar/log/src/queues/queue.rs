@@ -21,12 +21,14 @@ use alloc::vec::Vec;
 use core::ops::RangeBounds;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A queue with a `rate` leases at most the jobs of this time at once.
 const BURST: Duration = Duration::from_secs(1);
 
 /// A timer that is to run early, and waits for a record or for its group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Expedited {
     /// The job.
     #[n(0)]
@@ -37,7 +39,8 @@ pub struct Expedited {
 }
 
 /// A rate limit by the generic cell rate algorithm, in log time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct Throttle {
     /// When the next lease would be without bursts.
     #[n(0)]
@@ -62,7 +65,8 @@ impl Throttle {
 }
 
 /// The state of a `dead_letter_ttl`. It is empty in a queue that never had one, whose bytes are thus those of 0.4.0.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct Expiry {
     /// Number of dead letters that have expired.
     #[n(0)]
@@ -72,6 +76,7 @@ pub(super) struct Expiry {
     pub(super) since: BTreeMap<Index, Duration>,
     /// Those of `since` that may expire, oldest first.
     #[cbor(skip)]
+    #[serde(skip)]
     pub(super) candidates: BTreeSet<(Duration, Index)>,
     /// The [`limits::QUEUE_OUTCOMES`] expired jobs with the highest indexes. They are kept apart from the other outcomes, so
     /// that expiries do not displace the cancellations, which a seek must remember.
@@ -80,7 +85,8 @@ pub(super) struct Expiry {
 }
 
 /// A queue. Invariant: every matching entry up to `scanned` is a job, in a backlog, a dead letter, or finished.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Queue {
     /// Tells this queue from an earlier one with the same name.
     #[n(0)]
@@ -99,60 +105,75 @@ pub struct Queue {
     pub filter: Arc<JobFilter>,
     /// Whether claims get no jobs.
     #[n(5)]
+    #[serde(default)]
     pub is_paused: bool,
     #[n(6)]
+    #[serde(default)]
     pub(super) throttle: Throttle,
     /// How far it has taken its jobs from the log.
     #[n(7)]
     pub scanned: Cursor,
     /// The index of its last marker of withdrawn jobs; 0 if there is none.
     #[n(8)]
+    #[serde(default)]
     pub last_marker: Index,
     /// Timers that are to run early, by index.
     #[n(9)]
+    #[serde(default)]
     pub expedited: BTreeMap<Index, Expedited>,
     /// Number of cancelled jobs since its creation.
     #[n(10)]
+    #[serde(default)]
     pub cancelled: u64,
     /// Number of acknowledged jobs since its creation.
     #[n(11)]
+    #[serde(default)]
     pub acknowledged: u64,
     /// Its unfinished jobs.
     #[n(12)]
+    #[serde(default)]
     pub jobs: Jobs,
     /// Its dead letters, by index. One keeps its token if its last lease expired, so that a late acknowledgement counts.
     #[n(13)]
+    #[serde(default)]
     pub dead_letters: BTreeMap<Index, Job>,
     /// The last unfinished job that has expired from history, because its grant had exceeded its retention hold.
     #[n(14)]
     pub overrun: Option<Index>,
     /// The dead letters that still lack their entry of the `dead_letter_type`. They are neither requeued nor discarded.
     #[n(15)]
+    #[serde(default)]
     pub unreported_deaths: BTreeSet<Index>,
     #[n(16)]
+    #[serde(default)]
     pub(super) outcomes: Outcomes,
     /// Its owner's share of the pool of records, as of the owner's last request that created or updated it.
     #[n(17)]
     pub(super) share_percent: u8,
     /// The revision of its last seek; 0 if there was none.
     #[n(18)]
+    #[serde(default)]
     pub last_seek: u64,
     /// Changes whenever its cursors move back or earlier entries become jobs, which makes earlier scans invalid. At first it is the id.
     #[n(19)]
     pub scan_epoch: u64,
     /// The highest turn of a job that it has leased.
     #[n(20)]
+    #[serde(default)]
     pub(super) turn: u64,
     /// The group that has last taken jobs from its backlog.
     #[n(21)]
     pub(crate) last_refilled: TermHash,
     /// The highest index of an acknowledged job; 0 if there is none.
     #[n(22)]
+    #[serde(default)]
     pub(super) last_acknowledged: Index,
     /// The first index of the last append that has required this queue; 0 if there is none.
     #[n(23)]
+    #[serde(default)]
     pub(super) last_required: Index,
     #[cbor(n(24), skip_if = "is_default")]
+    #[serde(default)]
     pub(super) expiry: Expiry,
 }
 

@@ -9,13 +9,15 @@ use crate::violation::{Violation, ensure};
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A bucket spans at most this long, or one part in [`BUCKETS_PER_AGE`] of its age if that is longer.
 const MIN_SPAN: Duration = Duration::from_millis(500);
 const BUCKETS_PER_AGE: u32 = 50;
 
 /// The entries after those of the previous bucket, and the log times of the first and the last of them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Bucket {
     #[n(0)]
     through: Index,
@@ -25,7 +27,8 @@ struct Bucket {
     last: Duration,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Ages {
     #[n(0)]
     buckets: Vec<Bucket>,

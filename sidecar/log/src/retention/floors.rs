@@ -15,6 +15,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The floor of each type that has one.
 pub(crate) type TypeFloors = BTreeMap<String, Index>;
@@ -23,7 +24,8 @@ pub(crate) type TypeFloors = BTreeMap<String, Index>;
 ///
 /// A handler needs time to act on a timer, so a timer counts as activity when it is due. Due times are wall-clock times, and
 /// ages are log time. So the log notes which timers are due now, and releases them when `maxIdle` has passed since.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct TimerRelease {
     /// The streams of the timers up to this position have been examined.
     #[n(0)]
@@ -36,7 +38,8 @@ pub(crate) struct TimerRelease {
 }
 
 /// The expiry of one type or category.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Floor {
     /// The entries up to this index have expired. It only rises, and outlives its rule.
     #[n(0)]
@@ -72,7 +75,8 @@ impl Floor {
 }
 
 /// All floors of a log: at most [`limits::FLOORS`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Floors {
     /// By type.
     #[n(0)]

@@ -11,9 +11,11 @@ use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The highest index of each kind of removal, among the entries with one name.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Gap {
     /// Removed or changed for any reason.
     #[n(0)]
@@ -88,7 +90,8 @@ impl Gap {
 }
 
 /// Gaps by the term of a type or a category. Tags without a category have the empty one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct GapTable {
     /// At most [`limits::GAP_NAMES`], beside the names that have rules.
     #[n(0)]
@@ -194,7 +197,8 @@ impl ItemNames {
 }
 
 /// The entries that are missing from the log.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Gaps {
     #[n(0)]
     pub(crate) table: GapTable,

@@ -10,11 +10,13 @@ use crate::types::{Index, Slot};
 use crate::violation::{Violation, ensure, ensure_le};
 use alloc::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// What an entry counts beside its size, in a slot that also has other requests.
 const ENTRY_FRAMING_BYTES: u64 = 4;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 struct Totals {
     #[n(0)]
     system_entries: u64,
@@ -23,7 +25,8 @@ struct Totals {
 }
 
 /// The running totals of what retention does not count.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Overhead {
     #[n(0)]
     now: Totals,

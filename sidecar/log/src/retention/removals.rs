@@ -6,9 +6,11 @@ use crate::deletion::DeletionCursor;
 use crate::types::Index;
 use alloc::sync::Arc;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// What has expired, what is missing, and how far the leader has followed up on deletions.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Removals {
     /// What state reads hide.
     #[cbor(n(0), with = "crate::encoding::shared")]

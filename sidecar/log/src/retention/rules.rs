@@ -9,12 +9,14 @@ use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The lifetime of transient entries, unless the administrator has chosen another.
 const TRANSIENT_LIFETIME: Lifetime = Lifetime::MaxAge(Duration::from_secs(3_600));
 
 /// Rules that were replaced.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct FormerRules {
     /// The rules.
     #[n(0)]
@@ -28,7 +30,8 @@ pub struct FormerRules {
 }
 
 /// An entry is removed only if the policy and all former rules remove it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Rules {
     /// The newest policy.
     #[n(0)]

@@ -11,9 +11,11 @@ use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A slot at which every member takes a snapshot, with the position of the log there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct SnapshotPoint {
     /// The slot.
     #[n(0)]
@@ -57,7 +59,8 @@ impl SnapshotPoint {
 }
 
 /// At most [`limits::TIMELINE_POINTS`] snapshot points, ascending.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Timeline {
     #[n(0)]
     points: Vec<SnapshotPoint>,

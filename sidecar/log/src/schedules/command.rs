@@ -6,12 +6,14 @@ use crate::types::Time;
 use crate::{limits, names};
 use alloc::string::String;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The headers that each tick adds to its entry: the schedule's name, and the tick's time.
 pub const TICK_HEADERS: [&str; 2] = ["schedule", "tick"];
 
 /// Which of several missed ticks are appended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[cbor(index_only)]
 pub enum MissedTicks {
     /// None.
@@ -26,7 +28,8 @@ pub enum MissedTicks {
 }
 
 /// What a schedule appends, and when. Apply never interprets the expression or the time zone.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct ScheduleConfig {
     /// A cron expression.
     #[n(0)]
@@ -46,7 +49,8 @@ pub struct ScheduleConfig {
 }
 
 /// How far a schedule is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct TickCursor {
     /// The ticks up to this time are appended or skipped.
     #[n(0)]

@@ -18,9 +18,11 @@ use crate::types::{Index, Time};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// A schedule and its state.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Schedule {
     /// What it appends, and when.
     #[n(0)]
@@ -43,7 +45,8 @@ pub struct Schedule {
 }
 
 /// All schedules.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Schedules {
     #[n(0)]
     by_name: BTreeMap<String, Schedule>,

@@ -109,12 +109,15 @@ impl SystemState {
         if self.settings.format_level < Settings::MACHINES_LEVEL {
             return;
         }
-        let last_erasure = self.history.removals.last_erasure;
         let names: Vec<String> = self.checkpoints.by_name().map(|(name, _)| name.into()).collect();
         for name in &names {
-            let erasure =
-                self.machines.get(name).map_or(last_erasure, |machine| machine.last_erasure(last_erasure));
-            self.checkpoints.remove_before(name, erasure.min(purged));
+            self.checkpoints.remove_before(name, self.last_erasure_for(name).min(purged));
         }
+    }
+
+    /// The last erasure that can concern the checkpoints of this name; 0 if there is none.
+    pub(crate) fn last_erasure_for(&self, name: &str) -> Index {
+        let last_erasure = self.history.removals.last_erasure;
+        self.machines.get(name).map_or(last_erasure, |machine| machine.last_erasure(last_erasure))
     }
 }

@@ -14,7 +14,7 @@
 //! | `chain` | the hash chain by which members detect divergence |
 //!
 //! A new operation is a variant in its feature's command, with a new format level. A new feature also needs a variant of
-//! [`Operation`], a field here with a getter in `parts`, and a line in `invariants`.
+//! [`Operation`], a field here with a getter in `parts`, a line in `invariants`, and a [`Part`](crate::export::Part) of an export.
 
 mod chain;
 mod command;

@@ -9,12 +9,14 @@ use crate::types::{Index, Time};
 use alloc::sync::Arc;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
+use serde::{Deserialize, Serialize};
 
 /// The cursor of an idle queue follows the due clock in steps of this many jiffies, about a minute.
 pub const TIMER_STEP: u64 = 1_024;
 
 /// A summary of all timers that were ever appended.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub struct Timers {
     /// The highest index of a timer; 0 if there is none.
     #[n(0)]

@@ -416,10 +416,7 @@ impl<'a> Filter<'a> {
     }
 
     fn note_written(&mut self, index: Index, entry: &Entry) {
-        if entry.key_record().is_some() {
-            self.expiry.last_key = index;
-        }
-        self.expiry.has_former_tags |= !entry.former_tags().is_empty() || entry.redacted_stream().is_some();
+        self.expiry.note_written(index, entry);
         self.streams.note_kept(entry);
         self.entries += 1;
         self.entry_bytes += entry.size() as u64;

@@ -18,7 +18,7 @@ mod save;
 mod store;
 mod worker;
 
-pub use offline::{Import, Integrity, copy, copy_all, verify};
+pub use offline::{Import, Integrity, copy, copy_all, read, verify};
 pub use save::{SaveTarget, Upload};
 pub use store::FOLDER;
 pub use store::sync_existing;

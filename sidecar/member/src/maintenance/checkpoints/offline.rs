@@ -35,6 +35,19 @@ pub fn verify(data_dir: &Path, checkpoint: &Checkpoint, progress: impl FnMut(u64
     }
 }
 
+/// Passes the bytes of a checkpoint in `data_dir` to `each`, in blocks.
+///
+/// # Errors
+/// If it is missing or damaged, or `each` fails.
+pub fn read(
+    data_dir: &Path,
+    checkpoint: &Checkpoint,
+    each: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    let path = data_dir.join(FOLDER).join(FileId::of(checkpoint).file(COMPLETE_EXTENSION));
+    for_each_block(&path, checkpoint, drop, each)
+}
+
 /// Copies a checkpoint from one data directory to another, checks every byte, and syncs
 /// the copy before it returns.
 ///

@@ -1,0 +1,78 @@
+//! Reads lines of JSON as editors and other programs save them.
+
+use serde::de::DeserializeOwned;
+use std::io::{self, BufRead, Read};
+
+const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// The lines of a file that are not blank.
+pub(super) struct Lines<R> {
+    input: R,
+    buffer: Vec<u8>,
+    /// The number of the current line, as an editor counts.
+    pub(super) number: u64,
+}
+
+impl<R: BufRead> Lines<R> {
+    pub(super) fn new(input: R) -> Lines<R> {
+        Lines { input, buffer: Vec::new(), number: 0 }
+    }
+
+    /// Moves to the next line, of which it reads at most `limit` bytes. Returns false at the end of the file.
+    pub(super) fn advance(&mut self, limit: u64) -> io::Result<bool> {
+        loop {
+            self.buffer.clear();
+            if self.input.by_ref().take(limit).read_until(b'\n', &mut self.buffer)? == 0 {
+                return Ok(false);
+            }
+            self.number += 1;
+            if !self.text().is_empty() {
+                return Ok(true);
+            }
+        }
+    }
+
+    /// Files that were joined have a byte order mark in the middle, so any line may begin with one.
+    fn text(&self) -> &[u8] {
+        self.buffer.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&self.buffer).trim_ascii()
+    }
+
+    /// The current line, if it begins as an object does and was read to its end; otherwise the cause.
+    pub(super) fn object(&self, limit: u64) -> Result<&[u8], String> {
+        let cause = match self.text() {
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{', 0, ..] | [0, b'{', ..] => {
+                "the file is in UTF-16: save it as UTF-8"
+            }
+            [b'{', ..] if self.buffer.len() as u64 >= limit => {
+                return Err(format!("it is longer than {} MiB: write one entry a line", limit >> 20));
+            }
+            [b'{'] => "an object must be on one line, as `jq -c` writes it",
+            object @ [b'{', ..] => return Ok(object),
+            [0x1f, 0x8b, ..]
+            | [0x28, 0xb5, 0x2f, 0xfd, ..]
+            | [0xfd, b'7', b'z', ..]
+            | [b'P', b'K', 3, 4, ..] => "the file is compressed: decompress it into a pipe, and import `-`",
+            [b'[', ..] => "the file is a JSON array: write one object a line, as `jq -c '.[]'` does",
+            _ => "it is no JSON object",
+        };
+        Err(cause.to_owned())
+    }
+}
+
+/// Parses a line, or says what is wrong with it and in which column.
+pub(super) fn parse<T: DeserializeOwned>(line: &[u8]) -> Result<T, String> {
+    serde_json::from_slice(line).map_err(|error| {
+        if error.is_eof() {
+            return "it ends in the middle of a record, so the file may be truncated".to_owned();
+        }
+        if str::from_utf8(line).is_err() {
+            return "it is not UTF-8: save the file as UTF-8, and put binary payloads into `base64`"
+                .to_owned();
+        }
+        if error.is_syntax() && line.contains(&b'\r') {
+            return "it has a carriage return without a line feed: save the file with LF or CRLF".to_owned();
+        }
+        // The parser sees one line at a time, so its own line number is always 1.
+        error.to_string().replace(" at line 1 column ", ", at column ")
+    })
+}

@@ -1,0 +1,102 @@
+//! The kinds of lines in an export.
+
+use serde::de::Error;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use synod_log::export::{Base64, EntryRecord, Part};
+use synod_log::query::TermHasher;
+use synod_log::{ClusterId, Digest, Index, Time};
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// The version of the format. It rises only if a field changes its meaning, because an unknown field is an error anyway.
+pub(super) const FORMAT: u32 = 1;
+
+/// A line that is an entry.
+pub(super) type EntryLine = EntryRecord<TimeText>;
+
+/// Any other line: an object whose only field names its kind.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub(super) enum Record {
+    /// The first line.
+    Log(Header),
+    State(Box<Part>),
+    /// The next bytes of the checkpoint with this digest.
+    Checkpoint {
+        digest: Digest,
+        base64: Base64,
+    },
+    /// The last line, with the number of lines before it that are not blank.
+    End {
+        lines: u64,
+    },
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Header {
+    pub(super) format: u32,
+    /// The exported log. It is only for people.
+    pub(super) id: Option<ClusterId>,
+    /// No entry before this index remains.
+    pub(super) first_index: Index,
+    pub(super) hash_key: TermHasher,
+}
+
+/// What every version of the header has, so that a newer format is not reported as an unknown field.
+#[derive(Deserialize)]
+struct AnyHeader {
+    log: Version,
+}
+
+#[derive(Deserialize)]
+struct Version {
+    format: u32,
+}
+
+/// The format that a line announces, if it is a header.
+pub(super) fn format_of(line: &[u8]) -> Option<u32> {
+    serde_json::from_slice(line).ok().map(|header: AnyHeader| header.log.format)
+}
+
+/// Whether a line, which begins with `{`, is a [`Record`]. Its first field tells, so an entry is parsed only once.
+pub(super) fn is_record(line: &[u8]) -> bool {
+    let fields = line[1..].trim_ascii_start();
+    ["\"log\"", "\"state\"", "\"checkpoint\"", "\"end\""]
+        .iter()
+        .any(|name| fields.starts_with(name.as_bytes()))
+}
+
+/// A time in RFC 3339.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TimeText(Time);
+
+impl From<Time> for TimeText {
+    fn from(time: Time) -> TimeText {
+        TimeText(time)
+    }
+}
+
+impl From<TimeText> for Time {
+    fn from(text: TimeText) -> Time {
+        text.0
+    }
+}
+
+impl Serialize for TimeText {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let time = OffsetDateTime::from_unix_timestamp_nanos(i128::from(self.0.0) * 1_000);
+        let text = time.map_err(serde::ser::Error::custom)?.format(&Rfc3339);
+        serializer.serialize_str(&text.map_err(serde::ser::Error::custom)?)
+    }
+}
+
+impl<'de> Deserialize<'de> for TimeText {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<TimeText, D::Error> {
+        let value = serde_json::Value::deserialize(deserializer)?;
+        let time = value.as_str().and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
+        let micros = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos().div_euclid(1_000)).ok());
+        let advice = "write a time from 1970 on with its zone, such as \"2026-12-01T09:30:00Z\"";
+        micros.map(|micros| TimeText(Time(micros).min(Time::LATEST))).ok_or_else(|| D::Error::custom(advice))
+    }
+}

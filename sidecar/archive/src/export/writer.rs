@@ -1,0 +1,78 @@
+//! Writes the lines of an export.
+
+use super::records::{EntryLine, FORMAT, Header, Record};
+use bytes::Bytes;
+use serde::Serialize;
+use std::io::{self, Write};
+use synod_log::deletion::Tombstones;
+use synod_log::export::{Base64, Export};
+use synod_log::value::LogEntry;
+use synod_log::{ClusterId, Digest, Index};
+
+/// The most bytes of a checkpoint in one line.
+const CHECKPOINT_LINE_BYTES: usize = 48 << 10;
+
+/// An export in progress. It must get all stored entries in order, and then the checkpoints that its state lists.
+#[derive(Debug)]
+pub struct LogWriter<W> {
+    lines: Output<W>,
+    export: Export,
+    tombstones: Tombstones,
+}
+
+#[derive(Debug)]
+struct Output<W> {
+    out: W,
+    count: u64,
+}
+
+impl<W: Write> Output<W> {
+    fn write(&mut self, line: &impl Serialize) -> io::Result<()> {
+        serde_json::to_writer(&mut self.out, line)?;
+        self.count += 1;
+        self.out.write_all(b"\n")
+    }
+}
+
+impl<W: Write> LogWriter<W> {
+    /// Writes the header of the log `id`. `tombstones` has at least the erasures that are not purged.
+    ///
+    /// # Errors
+    /// If `out` fails; likewise for the other methods.
+    pub fn begin(out: W, id: ClusterId, export: Export, tombstones: Tombstones) -> io::Result<LogWriter<W>> {
+        let (state, mut lines) = (export.state(), Output { out, count: 0 });
+        let first_index = state.history().manifest.empty_through().next();
+        lines.write(&Record::Log(Header {
+            format: FORMAT,
+            id: Some(id),
+            first_index,
+            hash_key: state.hasher(),
+        }))?;
+        Ok(LogWriter { lines, export, tombstones })
+    }
+
+    /// Writes the next stored entry, without what an erasure has taken from it.
+    pub fn push_entry(&mut self, index: Index, LogEntry { time, entry }: LogEntry) -> io::Result<()> {
+        let entry = self.tombstones.without_erased_data(index, entry, self.export.state().hasher());
+        self.lines.write(&EntryLine::new(Some(index), time, &entry))
+    }
+
+    /// Writes the next bytes of the checkpoint with this digest.
+    pub fn push_checkpoint(&mut self, digest: Digest, bytes: &[u8]) -> io::Result<()> {
+        for chunk in bytes.chunks(CHECKPOINT_LINE_BYTES) {
+            self.lines
+                .write(&Record::Checkpoint { digest, base64: Base64(Bytes::copy_from_slice(chunk)) })?;
+        }
+        Ok(())
+    }
+
+    /// Writes the state and the last line, without which an import rejects the file.
+    pub fn finish(self) -> io::Result<()> {
+        let LogWriter { mut lines, export, .. } = self;
+        for part in export.into_parts() {
+            lines.write(&Record::State(Box::new(part)))?;
+        }
+        lines.write(&Record::End { lines: lines.count })?;
+        lines.out.flush()
+    }
+}

@@ -1,0 +1,279 @@
+//! An application continues on a log that has moved, as if nothing had happened.
+
+use super::*;
+use crate::common::Cluster;
+use crate::machine_commands::start_bank;
+use std::time::Duration;
+use synod_client::testing::ClusterOptions;
+use synod_client::{AppendOptions, Consistency, NewEntry};
+
+/// The only member of a new log.
+async fn start_old(extra: &[&str]) -> Cluster {
+    let cluster =
+        Cluster::start_with(1, |member| member.extra.extend(extra.iter().map(|option| (*option).to_owned())))
+            .await;
+    cluster.form().await;
+    cluster
+}
+
+fn client_command(member: &Member, line: &str) -> String {
+    succeed(member.data_dir.parent().unwrap(), &format!("{line} --socket {}", member.socket.display()), b"")
+}
+
+fn admin_command(member: &Member, line: &str) -> String {
+    succeed(&member.data_dir, &format!("admin {line} --data-dir {}", member.data_dir.display()), b"")
+}
+
+fn try_export(member: &Member, options: &str) -> Output {
+    let line = format!("admin export --format log {} {options}", member.data_dir.display());
+    synod(member.data_dir.parent().unwrap(), line.trim_end(), b"")
+}
+
+fn stop_and_export(member: &mut Member) -> String {
+    assert_eq!(member.terminate(), Some(0));
+    let output = try_export(member, "");
+    assert!(output.status.success(), "{}", stderr(&output));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+fn deposit(amount: &'static str) -> NewEntry {
+    NewEntry::new(amount).event_type("deposit")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_machine_continues_although_its_commands_are_purged() {
+    let mut old = start_old(&[]).await;
+    let member = &mut old.members[0];
+    let bank = start_bank(member, "bank", "v1").await.unwrap();
+    bank.propose(deposit("2000").tag("account:gone")).await.unwrap();
+    member.client().stream("account:gone").delete(None).await.unwrap();
+    admin_command(member, "purge --timeout 60s");
+    // The checkpoint of the purge lacks this one, so the new replica must replay it although it is deleted.
+    assert_eq!(bank.propose(deposit("4").tag("account:hidden")).await.unwrap(), 2004);
+    drop(bank);
+    member.client().stream("account:hidden").delete(None).await.unwrap();
+    let file = stop_and_export(member);
+    assert!(!file.contains(r#""text":"2000""#), "{file}");
+
+    let new = Imported::start(&file, "").await;
+    assert!(new.payloads("--type deposit").is_empty());
+    let bank = start_bank(&new.member, "bank", "v1").await.unwrap();
+    assert_eq!(bank.propose(deposit("1")).await.unwrap(), 2005);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn an_expired_entry_stays_gone_although_a_consumer_holds_it() {
+    let retention = Some("{rules: [{category: codes, maxAge: 10d}]}".to_owned());
+    let options = ClusterOptions {
+        retention,
+        program: env!("CARGO_BIN_EXE_synod").into(),
+        ..ClusterOptions::default()
+    };
+    let old = options.start().await.unwrap();
+    let client = old.client(0).unwrap();
+    client.consumers().register("report").await.unwrap();
+    for (code, hours) in [("expired", 144), ("valid", 100)] {
+        client
+            .append_entries(vec![NewEntry::new(code).tag("codes:ann")], AppendOptions::default())
+            .await
+            .unwrap();
+        old.advance_time(Duration::from_hours(hours)).await.unwrap();
+    }
+    until("the first entry expires", || async {
+        let (entries, _) = client.stream("codes:ann").load().await.unwrap();
+        if entries.len() == 1 { Ok(()) } else { Err(entries) }
+    })
+    .await;
+    old.kill(0).await.unwrap();
+
+    let file = succeed(old.directory(), "admin export --format log dev-0 --copy-to copy", b"");
+    let new = Imported::start(&file, "").await;
+    assert_eq!(new.payloads("--stream codes:ann --mode state"), ["valid"]);
+    assert!(new.run("consumer list").contains("report"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn tokens_rise_keys_are_remembered_and_positions_fail_clearly() {
+    let mut old = start_old(&[]).await;
+    let member = &mut old.members[0];
+    let epoch = |member: &Member| {
+        let role: Value = serde_json::from_str(&client_command(member, "admin role -o json")).unwrap();
+        role["fencing_epoch"].as_u64().unwrap()
+    };
+    let token = |member: &Member| -> u64 {
+        let mut run = binary();
+        run.args(["lock", "run", "leader", "--", "printenv", "SYNOD_LOCK_TOKEN"])
+            .env("SYNOD_SOCKET", &member.socket);
+        String::from_utf8(run.output().unwrap().stdout).unwrap().trim().parse().unwrap()
+    };
+    let append = "append --stream order:1 --key once -o json kettle";
+    client_command(member, append);
+    let (old_token, old_epoch, entries) =
+        (token(member), epoch(member), client_command(member, "read -o json"));
+    let log_id = member.client().log_id().await.unwrap();
+
+    let new = Imported::start(&stop_and_export(member), "").await;
+    assert_eq!(new.run("read -o json"), entries);
+    assert!(token(&new.member) > old_token && epoch(&new.member) > old_epoch);
+    let retry: Value = serde_json::from_str(&new.run(append)).unwrap();
+    assert_eq!(retry["duplicate"], true);
+    new.run("append --stream order:1 --expected 1 paid");
+    let resumed = synod(new.dir.path(), &format!("read --from 2 --log-id {log_id} --socket new.sock"), b"");
+    assert!(stderr(&resumed).contains("OTHER_LOG"), "{resumed:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn an_export_has_no_erased_data_and_the_new_log_finishes_the_purge() {
+    let mut old = start_old(&[]).await;
+    let member = &mut old.members[0];
+    client_command(member, "append --stream user:1 --key secret-key --header mail=secret-mail secret-name");
+    client_command(member, "append --stream order:1 --tag user:1 secret-address");
+    std::fs::write(old.dir.path().join("state"), "secret-state").unwrap();
+    client_command(member, "checkpoint save --name app 2 state");
+    client_command(member, "stream delete --erase user:1");
+    until("the erasure has its marker", || async {
+        let tail = member.client().tail(Consistency::Linearizable).await.unwrap();
+        if tail == 4 { Ok(()) } else { Err(tail) }
+    })
+    .await;
+    let entries = client_command(member, "read -o json");
+
+    member.terminate();
+    let refused = try_export(member, "");
+    assert!(
+        stderr(&refused).contains(r#"checkpoint of "app" is from before the erasure"#)
+            && refused.stdout.is_empty()
+    );
+    member.start();
+    member.ready().await;
+    std::fs::write(old.dir.path().join("state"), "clean").unwrap();
+    client_command(member, "checkpoint save --name app 4 state");
+    let file = stop_and_export(member);
+    // The second is how Base64 begins a key or a checkpoint with that word.
+    assert!(!file.contains("secret") && !file.contains("c2VjcmV0"), "{file}");
+
+    let mut new = Imported::start(&file, "").await;
+    assert_eq!(new.run("read -o json"), entries);
+    new.run("checkpoint fetch --name app fetched");
+    assert_eq!(std::fs::read_to_string(new.dir.path().join("fetched")).unwrap(), "clean");
+    new.admin("purge --timeout 60s", "");
+    assert!(!stop_and_export(&mut new.member).contains("user:1"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_tiered_log_is_exported_from_its_archive_or_with_it() {
+    let bucket = tempfile::tempdir().unwrap();
+    let archive = format!("--archive {}", bucket.path().display());
+    let mut old = start_old(&["--backup", bucket.path().to_str().unwrap()]).await;
+    let member = &mut old.members[0];
+    admin_command(member, "settings --seal-bytes 4096 --deduplication-window 0s");
+    client_command(member, &format!("append --stream order:1 {}", "evicted".repeat(2_000)));
+    admin_command(member, "tiering enable --local-bytes 0");
+    until("the file is evicted", || async {
+        let tiering = member.status().await.history.unwrap().tiering.unwrap_or_default();
+        if tiering.remote_files > 0 && tiering.local_files == 0 { Ok(()) } else { Err(tiering) }
+    })
+    .await;
+    client_command(member, "append --stream order:1 recent");
+    let entries = client_command(member, "read -o json");
+    admin_command(member, "backup flush");
+    member.terminate();
+
+    let refused = try_export(member, "");
+    assert!(stderr(&refused).contains("add --archive") && refused.stdout.is_empty(), "{refused:?}");
+    let with_archive = String::from_utf8(try_export(member, &archive).stdout).unwrap();
+    for file in [with_archive, succeed(bucket.path(), &format!("admin export --format log {archive}"), b"")] {
+        assert_eq!(Imported::start(&file, "").await.run("read -o json"), entries);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_volume_with_undecided_entries_is_refused() {
+    let mut old = Cluster::start_formed(3).await;
+    let leader = old.leader().await;
+    for follower in (0..3).filter(|member| *member != leader) {
+        old.members[follower].kill();
+    }
+    let member = &mut old.members[leader];
+    let line = format!("append undecided --timeout 2s --socket {}", member.socket.display());
+    assert!(!synod(old.dir.path(), &line, b"").status.success());
+    member.kill();
+    let refused = try_export(member, "--copy-to copy");
+    assert!(
+        stderr(&refused).contains("may have been acknowledged") && refused.stdout.is_empty(),
+        "{refused:?}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_damaged_export_is_rejected() {
+    let mut old = start_old(&[]).await;
+    let member = &mut old.members[0];
+    client_command(member, "append one two three");
+    client_command(member, "consumer register report --index 2");
+    std::fs::write(old.dir.path().join("state"), "abc").unwrap();
+    client_command(member, "checkpoint save --name app 2 state");
+    let file = stop_and_export(member);
+    let lines = Vec::from_iter(file.lines());
+
+    for kept in 1..lines.len() {
+        assert!(rejection(lines[..kept].join("\n").as_bytes()).contains("truncated"), "{kept}");
+    }
+    let end = format!(r#"{{"end":{{"lines":{}}}}}"#, lines.len() - 1);
+    let shorter_end = format!(r#"{{"end":{{"lines":{}}}}}"#, lines.len() - 2);
+    let without_entry = file.replace(&format!("{}\n", lines[2]), "");
+    for (damaged, cause) in [
+        (without_entry.clone(), "lines before this one"),
+        (without_entry.replace(&end, &shorter_end), "lacks entry 2"),
+        (file.replace(r#""report":2"#, r#""report":9"#), "an invariant of the consumers"),
+        (file.replace(r#""YWJj""#, r#""YWJk""#), "do not have its digest"),
+        (file.replace(r#""last_token""#, r#""last_tokens""#), "unknown field `last_tokens`"),
+        (file.repeat(2), "follows the record `end`"),
+    ] {
+        let message = rejection(damaged.as_bytes());
+        assert!(message.contains(cause), "{cause}: {message}");
+    }
+    let saved = format!("\u{feff}{}", file.replace('\n', "\r\n\r\n"));
+    assert_eq!(Imported::start(&saved, "").await.payloads("--from 1"), ["one", "two", "three"]);
+}
+
+/// The operator restores by a takeover, and then adds the other members.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn an_imported_log_is_taken_over_and_gains_a_member() {
+    let mut old = start_old(&[]).await;
+    client_command(&old.members[0], "append --stream order:1 kettle");
+    let file = stop_and_export(&mut old.members[0]);
+
+    let dir = tempfile::tempdir().unwrap();
+    let report = |line: &str, input: &[u8]| -> Value {
+        serde_json::from_str(&succeed(dir.path(), line, input)).unwrap()
+    };
+    let imported = report("admin import - --to archive -o json", file.as_bytes());
+    let source = imported["cluster_id"].as_str().unwrap();
+    let restored = report(
+        &format!("admin restore --from archive --take-over --cluster-id {source} --to n0 --name n0 -o json"),
+        b"",
+    );
+    let cluster_id = restored["new_cluster_id"].as_str().unwrap().parse().unwrap();
+    let mut new = Cluster { members: Vec::new(), dir, cluster_id };
+    let (first, second) = (new.add().await, new.add().await);
+    new.members[first].ready().await;
+    new.join(second, first).await;
+    let id = crate::common::id(new.members[second].status().await.member);
+    admin_command(&new.members[first], &format!("add-learner --member {id} --name n1"));
+    admin_command(&new.members[first], &format!("add-voter --member {id}"));
+    new.members[second].ready().await;
+    client_command(&new.members[second], "append --stream order:1 --expected 1 paid");
+    assert_eq!(
+        client_command(&new.members[second], "read --stream order:1 --payload-only"),
+        "kettle\npaid\n"
+    );
+}
