@@ -104,9 +104,9 @@ fn check_undecided(disk: &DurableState, applied: Slot) -> anyhow::Result<()> {
     }
     ensure!(
         entries == 0,
-        "this volume has {entries} entries that may have been acknowledged, but it does not know whether they are chosen: start \
-         the log, stop it again while nobody writes, and export then. If it cannot start, run `synod admin recover`, and export \
-         its result"
+        "this volume has {entries} entries that may have been acknowledged, but it does not know whether they are chosen: export \
+         the volume of another member that has them, or start the log and stop it again while nobody writes. If it cannot start, \
+         run `synod admin recover`, and export its result"
     );
     if requests > 0 {
         eprintln!(
