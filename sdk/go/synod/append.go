@@ -313,9 +313,9 @@ func finalError(err *Error, maybe bool) *Error {
 }
 
 func noResponse() *Error {
-	return local(ErrUndecided, "no response came before the deadline, and whether it was appended is not known")
+	return local(ErrUndecided, "the call ended before a response came, and whether it was appended is not known")
 }
 
 func neverSent() *Error {
-	return local(ErrBackpressure, "the deadline passed before the append could be sent")
+	return local(ErrBackpressure, "the call ended before the append could be sent")
 }
