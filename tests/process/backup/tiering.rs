@@ -271,3 +271,23 @@ async fn clone_deletes_nothing_of_a_stopped_original_until_it_claims_the_archive
     run_json(&["admin", "backup", "claim", "--data-dir", text(&member.data_dir)]);
     backup_until(member, "the object expires", |state| !is_reported(state) && !only_copy.exists()).await;
 }
+
+/// The tables of a file know only the last index of the entries that share a time.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn tiered_restore_reports_its_first_entry() {
+    let [bucket, to] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (url, backup) = (text(bucket.path()), settings(text(bucket.path())));
+    let cluster = Cluster::start_with(1, |member| prepare(member, &backup)).await;
+    cluster.form().await;
+    let member = &cluster.members[0];
+    change_settings(member, "--seal-bytes=32768");
+    backup_until(member, "trims wait", |state| state.hold() == TrimHold::Current).await;
+    member.client().append_many(vec![Bytes::from("together"); 5]).await.unwrap();
+    seal(&cluster).await;
+    administer(&cluster, &["admin", "tiering", "enable", "--local-bytes", "0"]).await;
+    await_evicted(member, 1).await;
+    flush(member).await;
+    let report = run_json(&["admin", "restore", "--tiered", "--from", url, "--to", text(to.path())]);
+    assert_eq!((&report["first_index"], &report["last_index"]), (&1.into(), &6.into()));
+}

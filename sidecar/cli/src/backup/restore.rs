@@ -105,7 +105,8 @@ fn first_index(dir: &Path, manifest: &Manifest) -> anyhow::Result<Index> {
     for file in &manifest.files {
         let reader = FileReader::open(dir, &file.digest, &Cache::default())?;
         if reader.is_evicted() {
-            return Ok(reader.time_from(file.after.next())?.map_or(file.after.next(), |(index, _)| index));
+            // Its tables do not say which entry is the first, and a later index would look like a loss.
+            return Ok(file.after.next());
         }
         for read in reader.entries(file.after.next()..=file.through, Direction::Forward) {
             let (index, logged) = read?;
