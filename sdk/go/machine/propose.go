@@ -66,7 +66,7 @@ func (p *Pending[R]) Index() uint64 {
 
 // proposal is a command whose result is awaited.
 type proposal struct {
-	// ctx is the caller's. A derived context would cost a third of the proposal, so the deadline is separate.
+	// ctx is the caller's. The deadline is separate, because a derived context costs allocations and a timer.
 	ctx      context.Context
 	deadline time.Time
 	// isCancelled is set by [Replica.Close].
