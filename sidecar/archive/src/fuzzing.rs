@@ -1,13 +1,13 @@
 //! The entry point of the fuzz target.
 
-use crate::format::{open, seal};
-use crate::frames::{FrameCodec, frames_of};
-use crate::keys::Keys;
 use crate::ledger::Ledger;
 use crate::limits::BLOCK_BYTES;
-use crate::marker::TakeoverMarker;
-use crate::names::Name;
-use crate::records::{Heartbeat, LogView, Slots, Verification};
+use crate::objects::format::{open, seal};
+use crate::objects::frames::{FrameCodec, frames_of};
+use crate::objects::keys::Keys;
+use crate::objects::marker::TakeoverMarker;
+use crate::objects::names::Name;
+use crate::objects::records::{Heartbeat, LogView, Slots, Verification};
 use bytes::Bytes;
 use synod_log::Digest;
 use synod_log::history::{Content, HistoryFile, Layout, Range};

@@ -1,12 +1,12 @@
 //! The erasure ledger: a record of each erasure that names no stream, and never expires (docs: design/backup.md, "The
 //! erasure ledger").
 
-use crate::catalog::{Catalog, ObjectInfo};
 use crate::error::{Error, Result};
-use crate::listing::Listing;
-use crate::names::{LedgerName, Name, SlotsName};
-use crate::records::{Prefix, decode, encode};
-use crate::store::Archive;
+use crate::objects::names::{LedgerName, Name, SlotsName};
+use crate::objects::records::{Prefix, decode, encode};
+use crate::store::archive::Archive;
+use crate::store::catalog::{Catalog, ObjectInfo};
+use crate::survey::listing::Listing;
 use bytes::Bytes;
 use futures::StreamExt;
 use ring::hmac;

@@ -2,10 +2,10 @@
 
 use super::stage::{StagedLog, checkpoint_path};
 use crate::error::{Error, Result};
-use crate::history::parts;
-use crate::names::{CheckpointPart, Name, SlotsName};
-use crate::records::{Heartbeat, LogView, Position, Prefix, Slots};
-use crate::store::{Archive, Repository};
+use crate::objects::names::{CheckpointPart, Name, SlotsName};
+use crate::objects::records::{Heartbeat, LogView, Position, Prefix, Slots};
+use crate::store::archive::{Archive, Repository};
+use crate::store::history::parts;
 use bytes::Bytes;
 use std::fs::File;
 use std::os::unix::fs::FileExt;

@@ -1,11 +1,11 @@
 //! The end of a restore: the slots that turn the source's log into that of a new cluster.
 
 use super::Restore;
-use crate::deletions::Deletion;
 use crate::error::{Error, Result};
 use crate::ledger::Ledger;
-use crate::replay::Replay;
-use crate::sink::Sink;
+use crate::replay::slots::Replay;
+use crate::restore::deletions::Deletion;
+use crate::restore::sink::Sink;
 use std::collections::BTreeMap;
 use synod_log::backup::{DemotionPhase, Demotions, ProvenanceOperation};
 use synod_log::history::Range;

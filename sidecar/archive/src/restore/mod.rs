@@ -1,21 +1,25 @@
 //! A restore: streams an archive into a [`Sink`], up to a target, and ends the log with the start of a new cluster.
 
 mod completion;
+pub(crate) mod deletions;
+pub(crate) mod erasures;
+pub(crate) mod history;
+pub(crate) mod sink;
 
 pub use completion::Completion;
 
-use crate::catalog::Catalog;
-use crate::erasures::{ErasurePlan, ErasurePolicy, ErasureSearch};
 use crate::error::{Error, Result};
-use crate::listing::Listing;
-use crate::names::{Name, SlotsName};
-use crate::rebuild::HistoryFinder;
-use crate::replay::{ObjectReader, Replay};
-use crate::restore_history::{Destination, HistoryOptions};
-use crate::sink::Sink;
-use crate::store::Archive;
-use crate::summary::Summary;
-use crate::target::{Plan, Target};
+use crate::objects::names::{Name, SlotsName};
+use crate::replay::rebuild::HistoryFinder;
+use crate::replay::slots::{ObjectReader, Replay};
+use crate::replay::target::{Plan, Target};
+use crate::restore::erasures::{ErasurePlan, ErasurePolicy, ErasureSearch};
+use crate::restore::history::{Destination, HistoryOptions};
+use crate::restore::sink::Sink;
+use crate::store::archive::Archive;
+use crate::store::catalog::Catalog;
+use crate::survey::listing::Listing;
+use crate::survey::summary::Summary;
 use std::collections::BTreeMap;
 use synod_log::checkpoints::Checkpoints;
 use synod_log::history::{HistoryFile, LocalCopy, Manifest, Range};

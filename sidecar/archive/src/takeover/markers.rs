@@ -3,12 +3,12 @@
 use super::{Mode, Order, Takeover, own_backup_error};
 use crate::error::{Error, Result};
 use crate::limits::MAX_RECOVERIES;
-use crate::lineage::Directory;
-use crate::marker::{Choice, MarkerKind, TakeoverMarker};
-use crate::names::Name;
-use crate::records::Position;
-use crate::sink::Sink;
-use crate::store::{Archive, Repository};
+use crate::objects::marker::{Choice, MarkerKind, TakeoverMarker};
+use crate::objects::names::Name;
+use crate::objects::records::Position;
+use crate::restore::sink::Sink;
+use crate::store::archive::{Archive, Repository};
+use crate::survey::lineage::Directory;
 use synod_log::ClusterId;
 use synod_log::backup::DemotionPhase;
 

@@ -3,21 +3,21 @@
 
 mod markers;
 
-use crate::erasures::ErasurePolicy;
 use crate::error::{Error, Result};
-use crate::inventory::{location_of, report_standby};
 use crate::limits::SOURCE_TIMEOUT;
-use crate::lineage::Directory;
-use crate::listing::Listing;
-use crate::marker::Choice;
-use crate::names::{BranchId, Name};
-use crate::records::Prefix;
+use crate::objects::marker::Choice;
+use crate::objects::names::{BranchId, Name};
+use crate::objects::records::Prefix;
+use crate::replay::target::Target;
+use crate::restore::erasures::ErasurePolicy;
+use crate::restore::history::HistoryOptions;
+use crate::restore::sink::Sink;
 use crate::restore::{Completion, OpenDestination, Progress, Restore};
-use crate::restore_history::HistoryOptions;
-use crate::sink::Sink;
-use crate::store::{Archive, Repository};
-use crate::summary::{Liveness, Summary};
-use crate::target::Target;
+use crate::store::archive::{Archive, Repository};
+use crate::survey::inventory::{location_of, report_standby};
+use crate::survey::lineage::Directory;
+use crate::survey::listing::Listing;
+use crate::survey::summary::{Liveness, Summary};
 use std::cell::Cell;
 use std::time::Duration;
 use synod_log::backup::{Demotion, DemotionPhase};

@@ -1,10 +1,10 @@
 //! Compares the objects of an archive with a member's log, by their log digests (docs: design/backup.md, "Forks and clones").
 
 use super::source::{Source, read_values};
-use crate::catalog::Catalog;
 use crate::error::Result;
-use crate::names::Name;
-use crate::records::{LogView, Prefix};
+use crate::objects::names::Name;
+use crate::objects::records::{LogView, Prefix};
+use crate::store::catalog::Catalog;
 use std::collections::{BTreeMap, BTreeSet};
 use synod_log::Slot;
 

@@ -1,12 +1,12 @@
 //! What a running log does about other branches and logs in its directory (docs: reference/backup.md, "Takeover").
 
 use super::{Source, Uploader};
-use crate::branches::Branch;
 use crate::error::{Error, Result};
-use crate::lineage::Directory;
-use crate::marker::{Choice, MarkerKind, TakeoverMarker};
-use crate::names::Name;
-use crate::records::LogView;
+use crate::objects::marker::{Choice, MarkerKind, TakeoverMarker};
+use crate::objects::names::Name;
+use crate::objects::records::LogView;
+use crate::survey::branches::Branch;
+use crate::survey::lineage::Directory;
 use synod_log::backup::{ArchiveHold, DemotionPhase};
 use synod_log::value::{ArchiveOperation, DemotionOperation, Operation};
 use synod_log::{ClusterId, Slot};

@@ -3,8 +3,8 @@
 use super::{Source, Uploader};
 use crate::error::{Error, Result};
 use crate::ledger::{Ledger, Salt, erasures_in};
-use crate::names::Name;
-use crate::records::{LogView, Slots};
+use crate::objects::names::Name;
+use crate::objects::records::{LogView, Slots};
 use bytes::Bytes;
 use synod_log::value::{SystemEntryKind, Value};
 use synod_log::{Index, Slot};

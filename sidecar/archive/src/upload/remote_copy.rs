@@ -2,8 +2,8 @@
 
 use super::source::{Source, read_part};
 use crate::error::Result;
-use crate::history::parts;
-use crate::store::Archive;
+use crate::store::archive::Archive;
+use crate::store::history::parts;
 use synod_log::history::{HistoryFile, RemoteCopy};
 
 /// Returns whether the archive has the file intact. It repairs the file from `local`, a member that has all of it, or else from

@@ -2,8 +2,8 @@
 
 use crate::error::{Error, Result};
 use crate::limits::memory_bytes;
-use crate::names::CheckpointPart;
-use crate::records::Position;
+use crate::objects::names::CheckpointPart;
+use crate::objects::records::Position;
 use bytes::Bytes;
 use std::ops::RangeInclusive;
 use synod_log::Slot;
