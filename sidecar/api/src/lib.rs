@@ -9,7 +9,6 @@ mod client_port;
 mod convert;
 mod copy_status;
 pub mod dev_clock;
-mod disk_usage;
 pub mod fuzzing;
 mod grpc;
 pub mod health;

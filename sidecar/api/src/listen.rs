@@ -6,7 +6,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
-use synod_net::runtime::descriptors;
+use synod_descriptors as descriptors;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 
 /// Largest length of a socket path in bytes, set by the kernel (`sun_path` without its terminating zero).
@@ -127,7 +127,7 @@ async fn stale_socket(path: &Path) -> Result<Option<Inode>, ListenError> {
         return Err(ListenError::NotASocket { path: path.to_owned() });
     }
     // Without a descriptor it cannot be known whether a process listens there.
-    match descriptors::wait_in_task("a socket", || UnixStream::connect(path)).await {
+    match wait_for_descriptor("a socket", || UnixStream::connect(path)).await {
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             Ok(Some(Inode(found.dev(), found.ino())))
         }
@@ -147,7 +147,7 @@ async fn bind(path: &Path) -> io::Result<(UnixListener, PathBuf)> {
         let [a, b, c, ..] = uuid::Uuid::new_v4().into_bytes();
         let temporary = path.with_file_name(format!(".{a:02x}{b:02x}{c:02x}"));
         let bind = || std::future::ready(UnixListener::bind(&temporary));
-        match descriptors::wait_in_task("a socket", bind).await {
+        match wait_for_descriptor("a socket", bind).await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
             bound => return bound.map(|listener| (listener, temporary)),
         }
@@ -185,11 +185,11 @@ fn move_into_place(temporary: &Path, path: &Path, stale: Option<Inode>) -> io::R
 /// # Errors
 /// See [`ListenError`].
 pub async fn listen_tcp(address: SocketAddr) -> Result<TcpListener, ListenError> {
-    let bound = descriptors::wait_in_task("a listener", || TcpListener::bind(address)).await;
+    let bound = wait_for_descriptor("a listener", || TcpListener::bind(address)).await;
     match bound {
         Err(error) if address.ip() == Ipv6Addr::UNSPECIFIED && lacks_ipv6(&error) => {
             let address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()));
-            let bound = descriptors::wait_in_task("a listener", || TcpListener::bind(address)).await;
+            let bound = wait_for_descriptor("a listener", || TcpListener::bind(address)).await;
             bound.map_err(|source| system_error(address, source))
         }
         bound => bound.map_err(|source| system_error(address, source)),
@@ -200,6 +200,20 @@ pub async fn listen_tcp(address: SocketAddr) -> Result<TcpListener, ListenError>
 /// no IPv6 address (EADDRNOTAVAIL).
 fn lacks_ipv6(error: &std::io::Error) -> bool {
     matches!(error.raw_os_error(), Some(97 | 99))
+}
+
+/// Runs `open` again until it no longer fails for lack of a descriptor, without blocking the runtime.
+async fn wait_for_descriptor<T, F: Future<Output = io::Result<T>>>(
+    what: &str,
+    mut open: impl FnMut() -> F,
+) -> io::Result<T> {
+    let mut waited = false;
+    loop {
+        match descriptors::log_shortage(what, open().await, &mut waited) {
+            Some(opened) => return opened,
+            None => tokio::time::sleep(descriptors::PAUSE).await,
+        }
+    }
 }
 
 #[cfg(test)]

@@ -16,8 +16,8 @@ use synod_api::{dev_clock, listen};
 use synod_log::Settings;
 use synod_member::maintenance::backup::ConfigSource;
 use synod_member::maintenance::scrub;
+use synod_member::space;
 use synod_member::transport::PeerSource;
-use synod_net::runtime::space;
 use synod_net::spans;
 use synod_net::tls::TlsError;
 

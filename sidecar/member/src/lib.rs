@@ -4,6 +4,7 @@
 //!
 //! | module | content |
 //! |---|---|
+//! | [`space`] | the free space on the disk, and its reserve |
 //! | [`replica`] | the driver that owns the core, caches, the tag index |
 //! | [`transport`] | connections between members |
 //! | [`maintenance`] | backup, checkpoints, recovery, scrubbing |
@@ -13,6 +14,7 @@
 pub mod failure;
 pub mod maintenance;
 pub mod replica;
+pub mod space;
 pub mod transport;
 
 /// The log on disk.

@@ -1,7 +1,6 @@
 //! The file system of a data directory: the operations that the storage needs, and the real implementation.
 
 use crate::StorageError;
-use crate::descriptors;
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, renameat, statvfs, unlinkat};
 use rustix::io::Errno;
 use std::fmt::Debug;
@@ -9,6 +8,7 @@ use std::fs::{File, TryLockError};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use synod_descriptors as descriptors;
 
 /// The log's directory inside a data directory. Renaming it moves everything of a member aside at once.
 pub const DIRECTORY: &str = "log";

@@ -27,7 +27,6 @@ macro_rules! mutant {
 }
 
 mod carry;
-pub mod descriptors;
 mod encoding;
 mod fail_stop;
 mod files;

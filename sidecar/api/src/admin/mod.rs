@@ -11,7 +11,6 @@ mod lost_erasures;
 mod retention;
 
 use super::convert;
-use super::disk_usage::DiskUsage;
 use super::grpc::split_request;
 use super::service::declarations::Mode;
 use super::service::{RequestContext, Service, cluster};
@@ -28,6 +27,7 @@ use synod_member::failure;
 use synod_member::maintenance::recovery::{ApprovedRecovery, Recovery, Rejected, Survivor};
 use synod_member::replica::driver::RequestError;
 use synod_member::replica::shared::Shared;
+use synod_member::space::DiskUsage;
 use synod_member::transport::Context;
 use synod_member::transport::wire;
 use synod_net::audit::Event;

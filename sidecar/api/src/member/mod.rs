@@ -2,7 +2,7 @@
 
 mod client_port;
 mod consensus_thread;
-mod disk_space;
+mod disk_opener;
 mod offload;
 mod origin;
 mod supervisor;
@@ -15,7 +15,7 @@ use crate::listen::{self, ListenError, SocketFile};
 use crate::metric_labels::observer;
 use crate::service::Service;
 use consensus_thread::ConsensusThread;
-use disk_space::DiskOpener;
+use disk_opener::DiskOpener;
 use futures::future::LocalBoxFuture;
 use offload::Offload;
 use std::net::{IpAddr, SocketAddr};
@@ -23,16 +23,18 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use supervisor::Supervisor;
+use synod_descriptors as descriptors;
 use synod_member::maintenance::backup::{self, Backup};
 use synod_member::maintenance::checkpoints::{CheckpointWorker, Checkpoints};
 use synod_member::maintenance::peer_files::PeerFilesService;
 use synod_member::maintenance::recovery::{PeerDiskService, Recovery};
 use synod_member::maintenance::scrub::{self, Scrubber};
-use synod_member::maintenance::sealing;
+use synod_member::maintenance::{sealing, space};
 use synod_member::replica::driver::{Driver, Fatal, Handle, Identity};
 use synod_member::replica::indexer;
 use synod_member::replica::shared::Shared;
 use synod_member::replica::telemetry::Metrics;
+use synod_member::space::Space;
 use synod_member::storage::{self, Opened, StorageError};
 use synod_member::transport::{self, Context, Dialer, PeerService, PeerSource};
 use synod_net::connections::{
@@ -40,8 +42,6 @@ use synod_net::connections::{
     SocketMetrics,
 };
 use synod_net::runtime::blocking::run_blocking;
-use synod_net::runtime::descriptors;
-use synod_net::runtime::space::Space;
 use synod_net::runtime::task::spawn;
 use synod_net::tls::{Tls, TlsError};
 use synod_paxos::{AdminCommand, ClusterId};
@@ -496,8 +496,8 @@ impl Member {
         let dialer = Dialer::new(context.clone(), self.config.peers.clone(), self.consensus.runtime());
         self.tasks.push(spawn(dialer.run().in_current_span()));
         self.shared.space().refresh();
-        self.tasks.push(spawn(disk_space::watch(self.shared.clone()).in_current_span()));
-        let drafts = disk_space::remove_obsolete_drafts(self.shared.clone(), self.config.data_dir.clone());
+        self.tasks.push(spawn(space::watch(self.shared.clone()).in_current_span()));
+        let drafts = space::remove_obsolete_drafts(self.shared.clone(), self.config.data_dir.clone());
         self.tasks.push(spawn(drafts.in_current_span()));
     }
 

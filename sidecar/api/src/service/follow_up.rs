@@ -11,7 +11,7 @@ use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, RequestError};
 use synod_member::replica::log_view::{ReadView, with_view};
 use synod_member::replica::shared::Shared;
-use synod_net::runtime::space::SpaceLevel;
+use synod_member::space::SpaceLevel;
 use synod_paxos::Rejection;
 use synod_proto::v1::{Failure, Reason};
 use tokio::time::{Instant, sleep, timeout};

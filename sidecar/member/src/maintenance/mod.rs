@@ -8,3 +8,4 @@ pub mod recovery;
 pub mod replacement;
 pub mod scrub;
 pub mod sealing;
+pub mod space;

@@ -1,12 +1,12 @@
 //! The running core as the servers and the transport see it. `Renew` replaces the core behind it.
 
 use crate::replica::driver::{Handle, Identity};
+use crate::space::Space;
 use parking_lot::{Mutex, RwLock};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use synod_net::access::Access;
-use synod_net::runtime::space::Space;
 use synod_paxos::ClusterId;
 use tokio::sync::watch;
 

@@ -2,11 +2,11 @@
 
 use super::wire;
 use crate::replica::driver;
+use crate::space::{Space, SpaceLevel};
 use parking_lot::Mutex;
 use prost::Message as _;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
-use synod_net::runtime::space::{Space, SpaceLevel};
 use synod_paxos::messages::{Lane, Outgoing};
 use synod_proto::peer::v1::{Envelope, PeerFrame, peer_frame::Frame};
 use tokio::sync::mpsc;

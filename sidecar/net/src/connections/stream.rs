@@ -4,7 +4,6 @@ use super::admission::{Activity, AdmissionTicket, ConnectionLimit, ConnectionSlo
 use super::authority::AuthorityRewriter;
 use super::{Gate, KnownPeers, Limits, tunnel};
 use crate::audit::Actor;
-use crate::runtime::descriptors;
 use crate::tls::Tls;
 use futures::Stream;
 use rustls::pki_types::CertificateDer;
@@ -14,6 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
+use synod_descriptors as descriptors;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::oneshot;

@@ -1,9 +1,7 @@
-//! The process and its machine: the clock, blocking work, file descriptors, disk space, backoff and rate limits.
+//! The process and its machine: the clock, blocking work, backoff and rate limits.
 
 pub mod backoff;
 pub mod blocking;
 pub mod clock;
-pub mod descriptors;
 pub mod rate_limit;
-pub mod space;
 pub mod task;

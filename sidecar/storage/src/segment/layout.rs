@@ -2,12 +2,12 @@
 //! are open at a time.
 
 use crate::StorageError;
-use crate::descriptors;
 use crate::encoding::Summary;
 use crate::files::Files;
 use crate::segment::{Db, MissingChecksumPolicy, close, file_name, open_read_only, repair};
 use parking_lot::{Mutex, MutexGuard, RwLock};
 use std::sync::{Arc, Weak};
+use synod_descriptors as descriptors;
 
 /// An older segment, open or not.
 #[derive(Debug)]

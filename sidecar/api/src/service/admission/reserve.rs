@@ -104,7 +104,7 @@ pub(crate) struct Budgets {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Period {
     pub(crate) first_index: Index,
-    /// See [`Space::times_with_room`](synod_net::runtime::space::Space::times_with_room).
+    /// See [`Space::times_with_room`](synod_member::space::Space::times_with_room).
     pub(crate) times_with_room: u64,
 }
 

@@ -4,13 +4,13 @@ use super::config::{BackupConfig, BackupFile, ConfigSource, ForcedTakeover, When
 use super::state::{Progress, State};
 use super::successor;
 use super::termination::MoveDetector;
+use crate::space::SpaceLevel;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::Error;
 use synod_log::Slot;
 use synod_log::backup::ArchiveHold;
 use synod_log::value::{ArchiveOperation, HistoryOperation, Operation};
-use synod_net::runtime::space::SpaceLevel;
 use tokio::time::{Instant, sleep};
 
 /// Time between two reads of the backup file.

@@ -17,10 +17,10 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
+use synod_descriptors as descriptors;
 use synod_files::store::{self, Folder, NewFile};
 use synod_log::value::Checkpoint;
 use synod_log::{Digest, Index};
-use synod_net::runtime::descriptors;
 use tokio::sync::OwnedMutexGuard;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 

@@ -7,9 +7,9 @@ use sha2::{Digest as _, Sha256};
 use std::fs;
 use std::io;
 use std::path::Path;
+use synod_descriptors as descriptors;
 use synod_files::store::Folder;
 use synod_log::value::Checkpoint;
-use synod_net::runtime::descriptors;
 
 /// State of a checkpoint, named by the log, in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,6 +5,7 @@ use super::file::{
     COMPLETE_EXTENSION, CheckpointReader, CheckpointWriter, DAMAGED, FileId, PART_EXTENSION, ReadError,
     WriteLock,
 };
+use crate::space;
 use crate::storage::StorageError;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -13,10 +14,10 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
+use synod_descriptors as descriptors;
 use synod_files::store::{Folder, FolderEntry};
 use synod_log::Index;
 use synod_log::value::Checkpoint;
-use synod_net::runtime::{descriptors, space};
 
 /// Name of the directory in the data directory.
 pub const FOLDER: &str = "checkpoints";

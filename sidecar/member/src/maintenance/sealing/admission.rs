@@ -1,9 +1,9 @@
 //! What history asks of the admission of appends (docs: design/storage.md, "Space for seals and rewrites").
 
 use crate::replica::driver::Handle;
+use crate::space::Space;
 use std::time::Duration;
 use synod_log::history::HistoryFile;
-use synod_net::runtime::space::Space;
 
 const BUSY_INTERVAL: Duration = Duration::from_millis(100);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,11 +3,11 @@
 
 use super::peer::{evictable_at_leader, read_evictable};
 use crate::replica::driver::Handle;
+use crate::space::{Space, SpaceLevel, free_bytes};
 use crate::transport::Context;
 use std::time::Duration;
 use synod_log::history::HistoryFile;
 use synod_net::runtime::blocking::run_blocking;
-use synod_net::runtime::space::{Space, SpaceLevel, free_bytes};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 /// Interval of checks while the worker is busy.

@@ -5,6 +5,7 @@ use super::peer::replaced_at_leader;
 use crate::maintenance::file_store::garbage::{self, Policy};
 use crate::replica::driver::Handle;
 use crate::replica::files::store::HistoryStore;
+use crate::space::{Space, SpaceLevel};
 use crate::transport::Context;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +13,6 @@ use synod_files::history::Error;
 use synod_log::history::{History, Range};
 use synod_log::{Digest, Index};
 use synod_net::runtime::blocking::run_blocking;
-use synod_net::runtime::space::{Space, SpaceLevel};
 
 /// Interval and timeout of the requests of a member without space.
 const LIST_INTERVAL: Duration = Duration::from_secs(2);

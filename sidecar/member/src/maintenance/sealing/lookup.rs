@@ -2,6 +2,7 @@
 
 use crate::replica::driver::Handle;
 use crate::replica::files::store::HistoryStore;
+use crate::space::{Space, SpaceLevel};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
@@ -11,7 +12,6 @@ use synod_log::Index;
 use synod_log::history::Manifest;
 use synod_net::runtime::blocking::run_blocking;
 use synod_net::runtime::rate_limit::RateLimiter;
-use synod_net::runtime::space::{Space, SpaceLevel};
 use synod_paxos::status::MemberState;
 use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 use tokio::time::{sleep, timeout};

@@ -3,6 +3,7 @@
 use crate::replica::driver::{Handle, PageSize};
 use crate::replica::files::cold::{ColdStore, REQUEST_BYTES};
 use crate::replica::shared::Shared;
+use crate::space::Space;
 use crate::storage::StorageError;
 use std::io;
 use std::sync::{Arc, Weak};
@@ -13,7 +14,6 @@ use synod_log::history::{Content, FileFormat, HistoryFile, Layout, Range, Source
 use synod_log::query::TermHasher;
 use synod_log::value::LogEntry;
 use synod_net::runtime::blocking::run_blocking;
-use synod_net::runtime::space::Space;
 use synod_net::runtime::task::spawn;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;

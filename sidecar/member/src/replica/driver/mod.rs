@@ -22,7 +22,6 @@ mod queue_watches;
 mod reports;
 mod responses;
 mod slot_reads;
-mod space;
 mod warnings;
 
 pub use crate::replica::entry_cache::{EntryCache, Position};
@@ -48,6 +47,7 @@ use crate::replica::memory_budget::MemoryBudget;
 use crate::replica::page_cache::PageCache;
 use crate::replica::tag_index::TagIndex;
 use crate::replica::telemetry::Metrics;
+use crate::space::SpaceEstimate;
 use crate::storage::{IndexExtent, LogReader, Opened, StorageError};
 use disk::{DiskEvent, ViewJob, WriteJob, WriterJob};
 use pending::{Pending, Reply};
@@ -183,7 +183,7 @@ pub struct Driver {
     threads: Vec<JoinHandle<()>>,
     /// Whether the newest entry's time was ahead of this member's clock at the last check.
     time_is_ahead: bool,
-    space: space::SpaceEstimate,
+    space: SpaceEstimate,
     stopping: bool,
 }
 
@@ -268,7 +268,7 @@ impl Driver {
             healing: 0,
             threads: vec![writer_thread, view_thread],
             time_is_ahead: false,
-            space: space::SpaceEstimate::default(),
+            space: SpaceEstimate::default(),
             stopping: false,
         };
         Ok((driver, handle))
@@ -474,7 +474,7 @@ impl Driver {
             Command::Damaged(slot) => self.handle(Input::Damaged(slot)),
             Command::DamagedSnapshot(slot) => self.handle(Input::DamagedSnapshot(slot)),
             Command::Space { measured, reserve, full_peers } => {
-                self.space = space::SpaceEstimate::new(measured, reserve, self.pending_bytes_of_peers());
+                self.space = SpaceEstimate::new(measured, reserve, self.pending_bytes_of_peers());
                 self.handle(Input::Volume(self.space.volume()));
                 self.handle(Input::FullDisks(full_peers));
             }

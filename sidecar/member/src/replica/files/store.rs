@@ -65,7 +65,7 @@ impl HistoryStore {
             changes,
             metrics,
         }));
-        let found = synod_net::runtime::descriptors::wait("the history", || {
+        let found = synod_descriptors::wait("the history", || {
             // A killed process may have renamed a file without making its name durable.
             synod_files::history::folder(data_dir).sync()?;
             synod_files::history::list(data_dir)

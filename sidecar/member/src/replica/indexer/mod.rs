@@ -17,6 +17,7 @@ pub use searches::find_key;
 use crate::replica::driver::Handle;
 use crate::replica::log_view;
 use crate::replica::shared::Shared;
+use crate::space::{self, Space};
 use crate::storage::StorageError;
 use page::Page;
 use std::sync::Arc;
@@ -24,7 +25,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use synod_files::index::{Compactor, Error, Progress, SpaceBudget, Span};
 use synod_net::runtime::blocking::run_blocking;
-use synod_net::runtime::space::{self, Space};
 use tokio::time::sleep;
 
 /// The index's folder in the data directory.

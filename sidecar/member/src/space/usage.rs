@@ -18,7 +18,7 @@ type Bytes = [u64; PARTS.len()];
 
 /// Measures a data directory. One scan at a time, so a hung disk cannot pile up blocked threads.
 #[derive(Clone, Debug)]
-pub(crate) struct DiskUsage(Arc<Inner>);
+pub struct DiskUsage(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -28,7 +28,8 @@ struct Inner {
 }
 
 impl DiskUsage {
-    pub(crate) fn new(dir: &Path) -> DiskUsage {
+    /// Measures the data directory `dir`.
+    pub fn new(dir: &Path) -> DiskUsage {
         DiskUsage(Arc::new(Inner {
             dir: dir.to_owned(),
             is_scanning: AtomicBool::new(false),
@@ -37,7 +38,7 @@ impl DiskUsage {
     }
 
     /// Bytes by part. If the scan times out, returns the result of the previous one, or nothing if there is none.
-    pub(crate) async fn scan(&self, timeout: Duration) -> Vec<(&'static str, u64)> {
+    pub async fn scan(&self, timeout: Duration) -> Vec<(&'static str, u64)> {
         if !self.0.is_scanning.swap(true, Ordering::AcqRel) {
             let inner = self.0.clone();
             let scanning = run_blocking(move || {
@@ -53,7 +54,7 @@ impl DiskUsage {
     }
 
     /// The bytes that a successor of this member would store; `None` if no scan has completed.
-    pub(crate) async fn data_bytes(&self, timeout: Duration) -> Option<u64> {
+    pub async fn data_bytes(&self, timeout: Duration) -> Option<u64> {
         let mut parts = self.scan(timeout).await;
         parts.retain(|(part, _)| matches!(*part, "log" | "history" | "index" | "checkpoints"));
         (!parts.is_empty()).then(|| parts.iter().map(|(_, bytes)| bytes).sum())

@@ -1,25 +1,18 @@
-//! What a member does about a full disk: it waits for space before it starts, and reports its space to the core
+//! Opens the disk at a start, and waits for space if it is full
 //! (docs: design/storage.md, "A full disk").
 
 use super::{Config, StartError, finish_recovery, open_disk, server};
 use crate::admin::Access;
 use crate::health::Health;
 use crate::listen;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
-use synod_member::replica::shared::Shared;
-use synod_member::storage::{self, Opened, StorageError, inodes};
+use synod_member::maintenance::space::check_space;
+use synod_member::space::{self, Space};
+use synod_member::storage::{Opened, StorageError, inodes};
 use synod_net::connections::{Incoming, KnownPeers, Limits};
-use synod_net::runtime::blocking::run_blocking;
-use synod_net::runtime::space::{self, Space, SpaceLevel};
 use synod_net::tls::Tls;
 use tokio::time::Instant;
 
-/// Pause between two checks of the free space.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The same while the free space is close to a bound.
-const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Pause between two checks while a member waits for space.
 const WAIT_INTERVAL: Duration = Duration::from_millis(250);
 /// Time after which a start is tried again although no more space is free: free space does not reflect quotas.
@@ -109,62 +102,5 @@ impl DiskOpener<'_> {
             tracing::error!(%error, "a listener ended");
         }
         Ok(())
-    }
-}
-
-/// Measures the free space, and removes a former member's log if the disk is full.
-async fn check_space(space: &Space) {
-    space.refresh();
-    if space.level() >= SpaceLevel::Full {
-        let space = space.clone();
-        if let Err(error) = run_blocking(move || space.remove_former_log()).await {
-            tracing::warn!(%error, "the log of a former member cannot be removed");
-        }
-    }
-}
-
-/// Removes the draft of an unfinished restore whenever the member belongs to a cluster, because it cannot resume it then.
-pub(super) async fn remove_obsolete_drafts(shared: Arc<Shared>, dir: PathBuf) {
-    let mut identity = shared.identity();
-    identity.mark_changed();
-    while identity.changed().await.is_ok() {
-        if identity.borrow_and_update().cluster.is_none() {
-            continue;
-        }
-        let dir = dir.clone();
-        // The draft of a recovery is never resumable.
-        let remove = move || storage::is_draft_resumable(&dir).then(|| storage::discard_draft(&dir));
-        if let Some(Err(error)) = run_blocking(remove).await {
-            tracing::warn!(%error, "an unfinished log cannot be removed: the next start tries again");
-        }
-    }
-}
-
-/// Checks the disk's free space at intervals, passes it to the core with what the peers report about theirs, and
-/// publishes the core's decision on appends (docs: reference/reliability.md, fault 11).
-pub(super) async fn watch(shared: Arc<Shared>) {
-    let space = shared.space();
-    let mut reported = None;
-    loop {
-        check_space(space).await;
-        let (handle, volume, full_peers) = (shared.handle(), space.volume(), space.full_peers());
-        // A restarted core needs the report again.
-        let core = {
-            let identity = shared.identity();
-            let identity = identity.borrow();
-            (identity.member, identity.incarnation)
-        };
-        let current = Some((core, volume.level, volume.size, full_peers.clone()));
-        if current != reported || volume.level != SpaceLevel::Plenty {
-            handle.space(volume, space.reserve(), full_peers);
-            reported = current;
-        }
-        let mut summary = handle.watch_summary();
-        space.note_decision(summary.borrow_and_update().no_room);
-        let is_far_from_limits = space.ensure_ballast() && space.is_far_from_limits();
-        tokio::select! {
-            () = tokio::time::sleep(if is_far_from_limits { CHECK_INTERVAL } else { FAST_CHECK_INTERVAL }) => {}
-            Ok(()) = summary.changed() => {}
-        }
     }
 }

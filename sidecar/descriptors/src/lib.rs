@@ -3,6 +3,7 @@
 //! Connections get a fixed share of the limit, and the rest is for the disk. If a file still cannot be opened
 //! for lack of a descriptor, the caller waits. The shortage is temporary, and a member that exited because of it would
 //! leave its cluster for no reason.
+#![forbid(unsafe_code)]
 
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -52,7 +53,7 @@ fn reserved(limit: u64) -> u64 {
 
 /// Number of older segments that are kept open, in addition to those that are being read. The entries of a stream are
 /// spread over many, and opening one costs several times as much as reading an entry.
-pub(crate) fn segment_budget() -> usize {
+pub fn segment_budget() -> usize {
     static BUDGET: LazyLock<usize> = LazyLock::new(|| (reserved(limit()) / SEGMENT_DIVISOR) as usize);
     *BUDGET
 }

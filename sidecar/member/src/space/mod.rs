@@ -1,16 +1,27 @@
-//! Measures the free space on the disk (docs: reference/reliability.md, fault 11). The core decides what follows from it: see
-//! [`synod_paxos::space`].
+//! The space on a member's disk (docs: reference/reliability.md, fault 11).
 //!
-//! A part of the reserve is a file, the ballast. If something else has filled the volume to the last byte,
-//! the member removes it, so that a start, reads and a trim still work. If that is used up too, the member waits for
-//! space before it starts.
+//! [`Space`] measures what is free, and keeps what the peers have reported about their disks. The core decides from both
+//! whether appends are accepted: see [`synod_paxos::space`]. The loop between the two is in `maintenance::space`.
+//!
+//! | file | content |
+//! |---|---|
+//! | `ballast` | the file that a member gives up when the volume is full |
+//! | `former_logs` | the logs of former members, which are kept only while there is space |
+//! | `estimate` | the writes that the last measurement lacks |
+//! | `usage` | what the data directory takes, by category |
+
+mod ballast;
+mod estimate;
+mod former_logs;
+mod usage;
+
+pub(crate) use estimate::SpaceEstimate;
+pub use former_logs::prune_former_logs;
+pub use usage::DiskUsage;
 
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, fallocate, statvfs};
-use rustix::io::Errno;
+use rustix::fs::statvfs;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::OpenOptions;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
@@ -26,8 +37,6 @@ const DISK_RESERVE: u64 = 64 << 20;
 const RESERVE_DIVISOR: u64 = 4;
 /// The smallest default reserve in bytes: it holds what peers send between two checks.
 const MIN_RESERVE: u64 = 16 << 20;
-/// The size of the ballast file is the reserve divided by this.
-const BALLAST_DIVISOR: u64 = 4;
 /// Free bytes that a member needs to start.
 const MIN_FREE_TO_START: u64 = 1 << 20;
 /// Free inodes below which a warning is logged.
@@ -38,8 +47,6 @@ const BACKLOG_DIVISOR: u64 = 8;
 const TASK_FLOOR_DIVISOR: u64 = 4;
 /// Shortest interval between warnings about low space. Each seal takes space and frees it, so the bound is crossed often.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
-/// Name of the ballast file in the data directory.
-const BALLAST_FILE: &str = "reserve";
 
 #[derive(Debug)]
 struct Inner {
@@ -228,73 +235,6 @@ impl Space {
     pub fn times_with_room(&self) -> u64 {
         self.0.times_with_room.load(Ordering::Relaxed)
     }
-
-    fn ballast_path_and_size(&self) -> (PathBuf, u64) {
-        (self.0.dir.join(BALLAST_FILE), self.0.reserve / BALLAST_DIVISOR)
-    }
-
-    /// Whether there is enough free space for a member's first writes. Without a reserve it may always try.
-    pub fn is_enough_to_start(&self) -> bool {
-        free_bytes(&self.0.dir)
-            .is_none_or(|free| free >= (self.ballast_path_and_size().1 / 2).min(MIN_FREE_TO_START))
-    }
-
-    /// Removes the ballast file if the disk has less free space than the file takes, or no inode for another
-    /// file. Returns whether a file was removed.
-    ///
-    /// # Errors
-    /// If the file cannot be removed.
-    pub fn release_ballast(&self) -> io::Result<bool> {
-        let (path, size) = self.ballast_path_and_size();
-        let has_space = free_bytes(&self.0.dir).is_none_or(|free| free >= size);
-        if has_space && inodes::free_count(&self.0.dir) != Some(0) {
-            return Ok(false);
-        }
-        match std::fs::remove_file(&path) {
-            Ok(()) => {
-                tracing::warn!(bytes = size, "the disk is full: released the ballast file");
-                Ok(true)
-            }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Removes the oldest log of a former member of this directory if appends are rejected for lack of space: such
-    /// logs are kept only as long as nothing else needs the space. Returns whether one was removed. Blocks.
-    ///
-    /// # Errors
-    /// If the log cannot be removed.
-    pub fn remove_former_log(&self) -> io::Result<bool> {
-        if self.level() < SpaceLevel::Full {
-            return Ok(false);
-        }
-        let Some(oldest) = synod_storage::former_logs(&self.0.dir)?.into_iter().next() else {
-            return Ok(false);
-        };
-        std::fs::remove_dir_all(&oldest)?;
-        tracing::warn!(log = %oldest.display(), "the disk is full: the log of a former member was removed");
-        Ok(true)
-    }
-
-    /// Creates the ballast file again once there is space for it beside the rest of the reserve. Returns
-    /// `false` if the file is missing and could be created later.
-    pub fn ensure_ballast(&self) -> bool {
-        let (path, size) = self.ballast_path_and_size();
-        if size == 0 || path.metadata().is_ok_and(|found| found.len() == size) {
-            return true;
-        }
-        if self.free() < self.0.reserve.saturating_mul(2) {
-            return false;
-        }
-        let made = allocate(&path, size);
-        if made.is_err() {
-            // A file without allocated space reserves nothing.
-            drop(std::fs::remove_file(&path));
-        }
-        // On a file system that cannot allocate space for a file, free space is the only reserve.
-        made.map_or_else(|error| error.kind() == io::ErrorKind::Unsupported, |()| true)
-    }
 }
 
 /// The reserve for the disk of `dir` if none is given, in bytes: a quarter of the disk, from 16 to 64 MiB. With more, a
@@ -319,15 +259,6 @@ fn bytes(dir: &Path) -> Option<(u64, u64)> {
     let space = statvfs(dir).ok()?;
     let bytes = |blocks: u64| blocks.saturating_mul(space.f_frsize);
     Some((bytes(space.f_bavail), bytes(space.f_blocks)))
-}
-
-fn allocate(path: &Path, size: u64) -> io::Result<()> {
-    let file = OpenOptions::new().write(true).create(true).truncate(true).open(path)?;
-    match fallocate(&file, FallocateFlags::empty(), 0, size) {
-        Ok(()) => Ok(()),
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Err(io::ErrorKind::Unsupported.into()),
-        Err(error) => Err(error.into()),
-    }
 }
 
 fn log_level_change(before: SpaceLevel, now: SpaceLevel, free: u64, inner: &Inner) {
@@ -356,19 +287,6 @@ fn log_level_change(before: SpaceLevel, now: SpaceLevel, free: u64, inner: &Inne
     }
 }
 
-/// Number of former members' logs that a volume retains. Two, so that the log from before a recovery survives a renewal
-/// of the member that succeeds it.
-const MAX_FORMER_LOGS: usize = 2;
-
-/// Removes all logs of former members from a data directory except the newest [`MAX_FORMER_LOGS`]. Blocks.
-pub fn prune_former_logs(dir: &Path) -> io::Result<()> {
-    for log in synod_storage::former_logs(dir)?.iter().rev().skip(MAX_FORMER_LOGS) {
-        std::fs::remove_dir_all(log)?;
-        tracing::info!(log = %log.display(), "removed the log of a former member");
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -394,61 +312,5 @@ mod tests {
         ];
         assert_eq!(seen, expected);
         assert_eq!(SpaceLevel::of(0, 0, SpaceLevel::Plenty), SpaceLevel::Plenty);
-    }
-
-    /// Every volume that a PaxosCluster may ask for takes appends and has a ballast, also if its file system keeps a
-    /// fifth for itself.
-    #[test]
-    fn default_reserve_fits_every_volume() {
-        for size in (64..=1_024).map(|mebibytes: u64| (mebibytes << 20) / 5 * 4) {
-            let reserve = reserve_for_size(size);
-            assert!(size >= 2 * reserve, "no ballast on {size} bytes");
-            assert!(
-                SpaceLevel::of(size - reserve / BALLAST_DIVISOR, reserve, SpaceLevel::Plenty)
-                    < SpaceLevel::Full,
-                "{size}"
-            );
-        }
-        assert_eq!(reserve_for_size(10 << 30), DISK_RESERVE);
-    }
-
-    #[test]
-    fn former_logs_are_removed_when_the_disk_is_full() {
-        let dir = tempfile::tempdir().unwrap();
-        for name in ["log", "log.00000000000000a1", "log.next.00000000000000a1", "log.txt"] {
-            std::fs::create_dir(dir.path().join(name)).unwrap();
-        }
-        let spacious = Space::new(dir.path(), 0);
-        spacious.refresh();
-        assert!(!spacious.remove_former_log().unwrap());
-        let full = Space::new(dir.path(), u64::MAX);
-        full.refresh();
-        assert!(full.remove_former_log().unwrap() && !full.remove_former_log().unwrap());
-        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 3);
-    }
-
-    #[test]
-    fn only_the_newest_former_logs_are_retained() {
-        let dir = tempfile::tempdir().unwrap();
-        let names = ["log.00000000000000a1", "log.00000000000000a2", "log.00000000000000a3", "log"];
-        names.iter().for_each(|name| std::fs::create_dir(dir.path().join(name)).unwrap());
-        prune_former_logs(dir.path()).unwrap();
-        assert_eq!(names.map(|name| dir.path().join(name).exists()), [false, true, true, true]);
-    }
-
-    #[test]
-    fn ballast_exists_only_while_there_is_space() {
-        let dir = tempfile::tempdir().unwrap();
-        let space = Space::new(dir.path(), 4 << 20);
-        let path = dir.path().join(BALLAST_FILE);
-        space.refresh();
-        assert!(space.ensure_ballast());
-        assert_eq!(path.metadata().unwrap().len(), 1 << 20);
-        assert!(!space.release_ballast().unwrap() && path.exists());
-        let huge = Space::new(dir.path(), u64::MAX);
-        huge.refresh();
-        assert_eq!((huge.level(), huge.rejection_reason()), (SpaceLevel::Spent, Some(DiskFull::Own)));
-        assert!(huge.release_ballast().unwrap() && !path.exists());
-        assert!(!huge.ensure_ballast() && !path.exists() && !huge.release_ballast().unwrap());
     }
 }

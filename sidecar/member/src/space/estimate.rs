@@ -10,7 +10,7 @@ use synod_paxos::space::{SpaceLevel, Volume};
 
 /// The last measurement, and the bytes that it lacks.
 #[derive(Debug)]
-pub(super) struct SpaceEstimate {
+pub(crate) struct SpaceEstimate {
     measured: Volume,
     reserve: u64,
     /// Bytes that were pending at the measurement, or that the core has accepted since.
@@ -25,19 +25,19 @@ impl Default for SpaceEstimate {
 
 impl SpaceEstimate {
     /// Starts from a measurement that lacks `pending` bytes.
-    pub(super) fn new(measured: Volume, reserve: u64, pending: u64) -> SpaceEstimate {
+    pub(crate) fn new(measured: Volume, reserve: u64, pending: u64) -> SpaceEstimate {
         SpaceEstimate { measured, reserve, unmeasured: pending }
     }
 
     /// Counts values that the core has accepted. Returns the volume for the core if it has changed.
-    pub(super) fn note_accepted(&mut self, bytes: u64) -> Option<Volume> {
+    pub(crate) fn note_accepted(&mut self, bytes: u64) -> Option<Volume> {
         let before = self.volume();
         self.unmeasured = self.unmeasured.saturating_add(bytes);
         Some(self.volume()).filter(|now| *now != before)
     }
 
     /// The measurement, unless less than half of the reserve will be left after the pending writes.
-    pub(super) fn volume(&self) -> Volume {
+    pub(crate) fn volume(&self) -> Volume {
         let (measured, bound) = (self.measured, self.reserve / 2);
         // With plenty of space, no further measurements are reported that would correct the estimate.
         if measured.level == SpaceLevel::Plenty || measured.free.saturating_sub(self.unmeasured) >= bound {
