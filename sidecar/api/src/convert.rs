@@ -1,6 +1,7 @@
 //! Converts the core's view to the messages of the API.
 
 use super::{new_entries, receipts};
+use crate::failure::{self, Result};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +12,6 @@ use synod_log::settings::{ElectionSettings, Limits, Retention, Settings};
 use synod_log::state_machine::Reply;
 use synod_log::value;
 use synod_log::value::{Append, Condition, Operation, Preconditions};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{ClusterHistory, Identity, StatusReport};
 pub(crate) use synod_member::replica::entry_messages::entry;
 use synod_member::replica::shared::Shared;

@@ -9,6 +9,7 @@ mod client_port;
 mod convert;
 mod copy_status;
 pub mod dev_clock;
+pub mod failure;
 pub mod fuzzing;
 mod grpc;
 pub mod health;

@@ -3,8 +3,8 @@
 //! After a restore or a recovery, or if a cluster was deleted and created again, the same socket leads to a different
 //! history. Each of them creates a new cluster id, so that id identifies the log.
 
+use crate::failure::{self, Result};
 use std::sync::Arc;
-use synod_member::failure::{self, Result};
 use synod_member::replica::shared::Shared;
 use synod_paxos::ClusterId;
 use synod_paxos::types::MemberState;
@@ -20,7 +20,7 @@ pub(crate) fn log_id(shared: &Shared) -> Option<String> {
 }
 
 /// The error for a request that needs a log, at a member that has none yet.
-pub(crate) fn no_log_failure(shared: &Shared) -> Box<Failure> {
+pub(crate) fn no_log_failure(shared: &Shared) -> failure::Error {
     // The member may have joined a cluster just now.
     let joining = || failure::rejected(Reason::NotActive, "this member is joining its cluster").into();
     failure::ensure_active(shared).err().unwrap_or_else(joining)
@@ -55,7 +55,7 @@ pub(crate) fn check_id(shared: &Shared, wanted: ClusterId) -> Result<()> {
         "the request is for log {wanted}, but this member has log {actual}: the log was restored or created again, so \
          indexes of the old one are invalid; discard them and create a new client"
     );
-    Err(Box::new(failure::rejected(Reason::OtherLog, message)))
+    Err(failure::Error::new(failure::rejected(Reason::OtherLog, message)))
 }
 
 /// Whether this member's log has taken over from `former` by switchovers, and so has each of its entries at the same index.
@@ -93,7 +93,7 @@ impl LogHeader {
     /// The error for a request that demands another log.
     pub(crate) fn rejection(&self, request: &HeaderMap) -> Option<Failure> {
         let wanted = String::from_utf8_lossy(request.get(HEADER)?.as_bytes());
-        check(self.shared.as_ref()?, &wanted).err().map(|failure| *failure)
+        check(self.shared.as_ref()?, &wanted).err().map(failure::Error::into_failure)
     }
 
     pub(crate) fn add_to_response(&self, response: &mut HeaderMap) {

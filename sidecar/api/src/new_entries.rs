@@ -1,12 +1,12 @@
 //! Validates the entries of a request, and converts them to the log's form.
 
+use crate::failure::{self, Result};
 use std::time::Duration;
 use synod_log::limits;
 use synod_log::queues::DEAD_LETTER_HEADER;
 use synod_log::schedules::TICK_HEADERS;
 use synod_log::timers::due::Due;
 use synod_log::value::{Entries, Entry, SystemEntryKind};
-use synod_member::failure::{self, Result};
 use synod_proto::EntryView;
 use synod_proto::v1::{self, Reason, Resource};
 
@@ -54,7 +54,7 @@ fn check_header_count(headers: usize) -> Result<()> {
     let message = format!(
         "an append has at most {max} headers, not {headers}: split it into several requests, which are not atomic together"
     );
-    Err(Box::new(failure::rejected(Reason::TooLarge.of(Resource::Request), message)))
+    Err(failure::Error::new(failure::rejected(Reason::TooLarge.of(Resource::Request), message)))
 }
 
 /// Rejects the types and headers by which the log's own entries are recognized.

@@ -3,6 +3,7 @@
 //! Clients store it, so it is a protobuf message, which can gain a field. A forged one harms only its own reader. The
 //! exception is the index of a read of several pages, which shows entries that were deleted since: that is signed.
 
+use crate::failure::{self, Result};
 use crate::log_id;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,7 +14,6 @@ use synod_log::history::History;
 use synod_log::query::{Query as LogQuery, TermHash, TermHasher};
 use synod_log::reads::{Coverage, Moment, ResumeToken, Snapshot};
 use synod_log::{ClusterId, Index, Time};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::shared::Shared;
 use synod_proto::v1::Query;

@@ -2,9 +2,9 @@
 //!
 //! A restored log issues the tokens after its restore point again, so a receipt names its log.
 
+use crate::failure::{self, Result};
 use synod_log::queues::{Acknowledgement, Receipt};
 use synod_log::{ClusterId, Index};
-use synod_member::failure::{self, Result};
 use synod_proto::v1;
 
 /// No lease has this token.

@@ -1,13 +1,13 @@
 //! The retention rules, the history files and the purge, as the status reports them.
 
 use super::copy_status;
+use crate::failure;
 use std::time::Duration;
 use synod_log::deletion::PurgeDelay;
 use synod_log::history::{History, HistoryFile, LocalCopy, RemoteCopy};
 use synod_log::retention::{Policy, PolicyError};
 use synod_log::state_machine::SystemState;
 use synod_log::types::retention::RuleFields;
-use synod_member::failure;
 use synod_member::replica::shared::Shared;
 use synod_proto::v1;
 

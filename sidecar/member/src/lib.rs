@@ -8,10 +8,8 @@
 //! | [`replica`] | the driver that owns the core, caches, the tag index |
 //! | [`transport`] | connections between members |
 //! | [`maintenance`] | backup, checkpoints, recovery, scrubbing |
-//! | [`failure`] | the errors of all these, as clients see them |
 #![forbid(unsafe_code)]
 
-pub mod failure;
 pub mod maintenance;
 pub mod replica;
 pub mod space;

@@ -3,6 +3,7 @@
 use super::audited::Audited;
 use super::demotion;
 use super::{Access, AccessInterceptor, parse_cluster_id};
+use crate::failure;
 use crate::grpc::{WithErrorDetails, split_request};
 use bytes::Bytes;
 use futures::stream::BoxStream;
@@ -12,7 +13,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_archive::{ErasurePolicy, Error, Lineage, Location, Mode, Order, Source, Summary, Target};
-use synod_member::failure;
 use synod_member::maintenance::backup::{
     Backup, BackupStatus, HoldStatus, Inspection, Inspector, MemberSource, RestoreOrder, RestorePhase,
     RestoreStatus, Restorer,

@@ -1,13 +1,13 @@
 //! The admin request that demotes or resumes the log.
 
 use super::parse_cluster_id;
+use crate::failure::{self, ensure_active};
 use crate::grpc::split_request;
 use crate::log_id;
 use bytes::Bytes;
 use synod_log::backup::{Demotion, DemotionPhase};
 use synod_log::state_machine::Reply;
 use synod_log::value::{DemotionOperation, Operation};
-use synod_member::failure::{self, ensure_active};
 use synod_member::replica::shared::Shared;
 use synod_paxos::{Index, Rejection};
 use synod_proto::admin::v1::{self as wire, DemotionAction};

@@ -1,10 +1,10 @@
 //! What grants hold in the log: the admin requests that list and release it, and the limits of retention holds.
 
+use crate::failure::{self, Result, ensure_active};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::value::{GrantOperation, Operation};
-use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::shared::Shared;
 use synod_paxos::Consistency;
 use synod_proto::admin::v1::{GrantUsage, ReleaseGrantRequest};

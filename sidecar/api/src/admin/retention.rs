@@ -3,6 +3,7 @@
 use super::lost_erasures;
 use crate::convert::changed_settings;
 use crate::copy_status;
+use crate::failure::{self, Result, ensure_active};
 use crate::retention_status::policy_from_proto;
 use crate::service::read::pages::PAGE;
 use std::fmt::Display;
@@ -15,7 +16,6 @@ use synod_log::state_machine::SystemState;
 use synod_log::types::retention::SELECTORS;
 use synod_log::value::{LogEntry, Operation};
 use synod_log::{Index, retention};
-use synod_member::failure::{self, Result, ensure_active};
 use synod_member::maintenance::sealing::confirm_no_copy;
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::{Page, with_view};

@@ -8,10 +8,10 @@ mod rules;
 
 use super::http;
 use super::service::scope::Remote;
+use crate::failure::{self, Result, ensure_active};
 use clients::Clients;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
-use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::driver::StatusSummary;
 use synod_member::replica::shared::Shared;
 use synod_net::access::{Access, Cost, Credential, Permission, Principal, token_expired};
@@ -78,7 +78,7 @@ impl ClientGate {
 
     async fn identify(&self, headers: &HeaderMap) -> Result<Principal> {
         if let Some(credential) = self.tunnel.get() {
-            return self.access.principal(credential.clone());
+            return Ok(self.access.principal(credential.clone())?);
         }
         let header = headers.get(header::AUTHORIZATION);
         let cached = self
@@ -157,7 +157,7 @@ impl ClientGate {
         let mut summary = self.shared.handle().watch_summary();
         // If the core has ended, the client must leave as well.
         drop(summary.wait_for(|summary| summary.inactive_reason().is_some()).await);
-        ensure_active(&self.shared).err().map_or_else(failure::stopping, |failure| *failure)
+        ensure_active(&self.shared).err().map_or_else(failure::stopping, failure::Error::into_failure)
     }
 
     /// Resolves when a condition has held for two election timeouts, or the member's core has ended.
@@ -168,7 +168,7 @@ impl ClientGate {
 
 #[tonic::async_trait]
 impl Gate for ClientGate {
-    async fn open_tunnel(&self, headers: &HeaderMap) -> Result<()> {
+    async fn open_tunnel(&self, headers: &HeaderMap) -> Result<(), Box<Failure>> {
         let principal = self.authenticate(headers, "CONNECT").await?;
         ensure_active(&self.shared)?;
         if headers
@@ -189,7 +189,7 @@ impl Gate for ClientGate {
         Ok(())
     }
 
-    async fn authorize(&self, request: &mut Parts, is_http: bool) -> Result<()> {
+    async fn authorize(&self, request: &mut Parts, is_http: bool) -> Result<(), Box<Failure>> {
         let rpc = if is_http { http::rpc_path(request) } else { request.uri.path() };
         let rule = rules::find(rpc);
         let name = rule.map_or("unknown", |rule| rule.rpc);

@@ -1,6 +1,7 @@
 //! Groups of appends on one stream. Each response carries its request's id, and is sent as soon as it is known.
 
 use super::{Adapter, middleware};
+use crate::failure;
 use crate::service::RequestContext;
 use crate::service::appends::group::AdmittedGroup;
 use crate::service::scope::Remote;
@@ -11,7 +12,6 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::RequestId;
-use synod_member::failure;
 use synod_member::replica::driver::{CommandOutcome, GroupOutcome, Handle};
 use synod_net::connections::REASON_OK;
 use synod_net::runtime::task::spawn;
@@ -202,7 +202,7 @@ impl StreamWorker {
         let (appends, operations) =
             match self.adapter.service.prepare_group(&self.context, &self.handle, &group).await {
                 Ok(prepared) => prepared,
-                Err(failure) => return self.fail(id, *failure).await,
+                Err(failure) => return self.fail(id, failure.into_failure()).await,
             };
         let count = operations.len();
         if count == 0 {

@@ -1,12 +1,12 @@
 //! Receives a checkpoint from a client stream: `begin`, chunks, `finish`.
 
 use super::middleware;
+use crate::failure::{self, invalid};
 use crate::service::checkpoints::{CHUNK_TIMEOUT, parse_digest, stalled};
 use crate::service::{RequestContext, Service};
-use synod_member::failure::{self, invalid};
 use synod_member::maintenance::checkpoints::{CHUNK_BYTES, to_proto};
 use synod_proto::v1::save_checkpoint_request::Part;
-use synod_proto::v1::{Failure, Reason, Resource, SaveCheckpointRequest, SaveCheckpointResponse, SaveFinish};
+use synod_proto::v1::{Reason, Resource, SaveCheckpointRequest, SaveCheckpointResponse, SaveFinish};
 use tonic::{Status, Streaming};
 
 pub(super) async fn receive(
@@ -27,13 +27,13 @@ pub(super) async fn receive(
                     return Err(failure::rejected(Reason::TooLarge.of(Resource::Transfer), message).into());
                 }
                 Part::Chunk(chunk) => {
-                    upload.check_rate(chunk.len()).map_err(Box::<Failure>::from)?;
+                    upload.check_rate(chunk.len()).map_err(failure::Error::from)?;
                     context.charge_bytes(chunk.len()).await?;
-                    upload.push(chunk).await.map_err(Box::<Failure>::from)?;
+                    upload.push(chunk).await.map_err(failure::Error::from)?;
                 }
                 Part::Finish(SaveFinish { length, digest }) => {
                     let saved =
-                        upload.finish(length, parse_digest(&digest)?).await.map_err(Box::<Failure>::from)?;
+                        upload.finish(length, parse_digest(&digest)?).await.map_err(failure::Error::from)?;
                     return Ok(SaveCheckpointResponse { checkpoint: Some(to_proto(&saved)) });
                 }
             }

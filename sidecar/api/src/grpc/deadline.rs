@@ -1,7 +1,7 @@
 //! gRPC's `grpc-timeout` header.
 
+use crate::failure;
 use std::time::Duration;
-use synod_member::failure;
 use synod_proto::v1::{Failure, Reason};
 use tokio::time::Instant;
 use tonic::codegen::http::HeaderMap;

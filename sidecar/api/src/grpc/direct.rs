@@ -1,13 +1,13 @@
 //! Unary RPCs from an encoded request to an encoded response, for HTTP. They skip gRPC's routing, headers and trailers, which
 //! would be a large part of a small read.
 
+use crate::failure::{self, Result};
 use crate::service::{RequestContext, Service};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::BodyExt;
 use prost::Message;
 use std::sync::Arc;
-use synod_member::failure::{self, Result};
 use synod_proto::codec::Codec;
 use synod_proto::v1::{Reason, Resource};
 use tonic::Response;

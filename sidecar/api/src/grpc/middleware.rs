@@ -5,13 +5,13 @@
 //! could tell from others.
 
 use super::{deadline, unbuffered};
+use crate::failure;
 use crate::log_id::LogHeader;
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use synod_member::failure;
 use synod_member::replica::shared::Shared;
 use synod_proto::v1::{Failure, Outcome, Reason, Resource};
 use tokio::time::{Instant, Sleep};

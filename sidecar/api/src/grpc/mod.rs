@@ -163,7 +163,7 @@ adapt! {
     async fn append_stream(&self, request: Request<Streaming<AppendStreamRequest>>) -> RpcResult<append_stream::Responses> {
         // The response's headers would name no log, and the stream's later appends would go to an unknown one.
         if self.service.shared.cluster().is_none() {
-            return Err(log_id::no_log_failure(&self.service.shared).of_append().into());
+            return Err(log_id::no_log_failure(&self.service.shared).into_failure().of_append().into());
         }
         let (context, requests) = split_request(request);
         Ok(Response::new(append_stream::serve(self.clone(), context, requests)))

@@ -5,6 +5,7 @@
 
 use super::unbuffered::encode;
 use super::{Adapter, deadline, middleware};
+use crate::failure::{self, Result};
 use crate::log_id;
 use crate::service::read::pages::Page;
 use crate::service::{RequestContext, ResponseStream};
@@ -13,7 +14,6 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, stream};
 use std::time::Duration;
 use synod_log::ClusterId;
-use synod_member::failure::{self, Result};
 use synod_net::connections::{QueuedResponse, REASON_OK, ResponseBudget, ResponseMemory, SocketRejection};
 use synod_proto::v1::{Failure, ReadStreamRequest, ReadStreamResponse, Reason};
 use tokio::task::JoinSet;
@@ -141,7 +141,8 @@ impl BatchReader {
         self.adapter.metrics.count(STREAMED_BATCH, reason, 1);
         self.adapter.metrics.time(STREAMED_BATCH, began);
         result.or_else(|failure| {
-            let response = ReadStreamResponse { request_id, pages: Vec::new(), failure: Some(*failure) };
+            let response =
+                ReadStreamResponse { request_id, pages: Vec::new(), failure: Some(failure.into_failure()) };
             Ok((encode(response)?, None))
         })
     }

@@ -4,6 +4,7 @@
 //! largest message so far, which no budget counts. And it asks for the next message before it passes on a small one, so that
 //! message would wait with its page permit for a client that may never read.
 
+use crate::failure;
 use crate::service::ResponseStream;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
@@ -13,7 +14,6 @@ use parking_lot::Mutex;
 use prost::Message;
 use std::pin::pin;
 use std::sync::Arc;
-use synod_member::failure;
 use synod_proto::codec::Codec;
 use synod_proto::v1::Reason;
 use tonic::body::Body;

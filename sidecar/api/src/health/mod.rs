@@ -11,6 +11,7 @@ mod tag_index;
 
 use super::convert;
 use super::service::queues::QueueStats;
+use crate::failure;
 use crate::service::machines::describe_all;
 use axum::Router;
 use axum::extract::State;
@@ -28,7 +29,6 @@ use prometheus_client::registry::Registry;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use synod_descriptors as descriptors;
-use synod_member::failure;
 use synod_member::maintenance::backup::Backup;
 use synod_member::replica::driver::{ApplicationState, StatusReport};
 use synod_member::replica::shared::Shared;

@@ -2,6 +2,7 @@
 
 use super::problem::Problem;
 use super::{ApiRequest, ApiResult, Service, input, json_response};
+use crate::failure;
 use crate::service::checkpoints::{CHUNK_TIMEOUT, parse_digest, stalled};
 use crate::service::{RequestContext, ResponseStream};
 use axum::body::Body;
@@ -12,7 +13,6 @@ use std::future::ready;
 use std::ops::Range;
 use synod_log::Digest;
 use synod_log::value::Checkpoint as CheckpointId;
-use synod_member::failure;
 use synod_member::maintenance::checkpoints::{CHUNK_BYTES, to_proto};
 use synod_proto::json::Json;
 use synod_proto::v1::{

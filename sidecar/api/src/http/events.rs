@@ -2,6 +2,7 @@
 
 use super::problem::Problem;
 use super::{ApiRequest, ApiResult, Service};
+use crate::failure;
 use crate::log_id;
 use crate::position::Position;
 use crate::service::ResponseStream;
@@ -16,9 +17,7 @@ use std::sync::Arc;
 use synod_proto::json::{Encoded, Json, Shape};
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::subscribe_response::Event;
-use synod_proto::v1::{
-    Entry, Failure, FirstRetained, SubscribeRequest, SubscribeResponse, WatchTableRequest,
-};
+use synod_proto::v1::{Entry, FirstRetained, SubscribeRequest, SubscribeResponse, WatchTableRequest};
 
 /// A comment, which tells a client that the connection works.
 const HEARTBEAT: &str = ": alive\n\n";
@@ -190,6 +189,6 @@ fn events<T: 'static>(
 }
 
 /// The event that ends a stream with an error.
-pub(crate) fn failure_event(failure: Box<Failure>) -> Bytes {
+pub(crate) fn failure_event(failure: failure::Error) -> Bytes {
     Bytes::from(format!("event: failure\ndata: {}\n\n", Problem::from(failure).to_json_line()))
 }

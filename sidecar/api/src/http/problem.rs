@@ -3,12 +3,12 @@
 //! Stock clients and proxies read only the status and `Retry-After`, so those two must say whether a request may be repeated
 //! (docs: design/clients.md, "Statuses that clients repeat").
 
+use crate::failure;
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
 use axum::response::IntoResponse;
 use std::error::Error;
 use std::time::Duration;
-use synod_member::failure;
 use synod_proto::v1::{Failure, Outcome, Reason, Resource};
 use synod_proto::{ErrorKind, RetryClass};
 use tonic::{Code, Status};
@@ -35,7 +35,7 @@ const TEMPORARY: [StatusCode; 5] = [
 /// The failure of a request.
 #[derive(Debug)]
 pub(super) struct Problem {
-    failure: Box<Failure>,
+    failure: failure::Error,
     /// Replaces the status of the reason if that does not fit.
     status: Option<StatusCode>,
     /// The allowed methods, if the request's method is not among them.
@@ -122,7 +122,7 @@ impl Problem {
     /// The same problem for an append. Only a failure that arose before its proposal lacks an outcome.
     pub(super) fn of_append(mut self) -> Problem {
         if self.failure.outcome() == Outcome::Unspecified {
-            self.failure = Box::new(self.failure.before_append());
+            self.failure = failure::Error::new(self.failure.into_failure().before_append());
         }
         self
     }
@@ -182,7 +182,7 @@ fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl<E: Into<Box<Failure>>> From<E> for Problem {
+impl<E: Into<failure::Error>> From<E> for Problem {
     fn from(error: E) -> Problem {
         Problem { failure: error.into(), status: None, allow: None, has_identity: false }
     }

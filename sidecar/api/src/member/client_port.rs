@@ -2,11 +2,11 @@
 
 use super::{Member, Services, StartError};
 use crate::client_port::{enforce, gate_factory};
+use crate::failure;
 use crate::listen;
 use crate::metric_labels::observer;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use synod_member::failure;
 use synod_net::access::AccessSource;
 use synod_net::connections::{self, Budgets, HttpApi, Incoming, ServeOptions};
 use synod_net::runtime::task::spawn;

@@ -435,11 +435,8 @@ impl Member {
         let router = applications.clone().add_service(own).add_service(admin.local_server());
         let router = router.add_service(backup.server(Access::Listener));
         let path = self.config.data_dir.join(ADMIN_SOCKET);
-        let budgets = Budgets::new(
-            synod_member::failure::rejection_status,
-            socket_metrics,
-            self.config.max_subscriptions,
-        );
+        let budgets =
+            Budgets::new(crate::failure::rejection_status, socket_metrics, self.config.max_subscriptions);
         let options = |allowed: &[u32], http_api| {
             let (budgets, allowed) = (budgets.clone(), allowed.to_vec());
             ServeOptions { budgets, allowed, http_api, observer: observer(requests), gates: None }

@@ -4,13 +4,13 @@ use super::permits::Permit;
 use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
 use super::{RequestContext, ResponseStream, Service};
+use crate::failure::{self, Result, invalid};
 use bytes::Bytes;
 use futures::StreamExt;
 use std::time::Duration;
 use synod_log::machines::Ticket;
 use synod_log::value::{CheckpointOperation, Operation};
 use synod_log::{Digest, Index, Settings, encoding, names};
-use synod_member::failure::{self, Result, invalid};
 use synod_member::maintenance::checkpoints::{Error, SaveTarget, Upload, from_proto, to_proto};
 use synod_proto::v1::{
     DeleteCheckpointsRequest, DeleteCheckpointsResponse, Failure, FetchCheckpointRequest,

@@ -1,11 +1,11 @@
 //! The status of this member and its view of the cluster. The admin service serves the status and the history, too.
 
 use super::{RequestContext, ResponseStream, Service};
+use crate::failure::{self, Result, ensure_active};
 use crate::{convert, log_id, retention_status};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::limits;
-use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::driver::StatusSummary;
 use synod_member::replica::shared::Shared;
 use synod_paxos::status::Role;

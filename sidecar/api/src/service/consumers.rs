@@ -4,10 +4,10 @@
 
 use super::read::consistency;
 use super::{RequestContext, Service};
+use crate::failure::{self, Result, ensure_active};
 use std::time::Duration;
 use synod_log::state_machine::Reply;
 use synod_log::value::{ConsumerOperation, Operation};
-use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::driver::ApplicationState;
 use synod_paxos::Index;
 use synod_proto::v1::{
@@ -100,7 +100,7 @@ impl Service {
             index: Index(request.index),
         });
         let position = self.set_position(context, operation).await;
-        let position = position.map_err(|error| failure::of_consumer(&request.name, *error))?;
+        let position = position.map_err(|error| failure::of_consumer(&request.name, error.into_failure()))?;
         Ok(AdvanceConsumerResponse { index: position.index, lag: position.lag })
     }
 

@@ -5,12 +5,12 @@ use super::read::consistency;
 use super::read::time_search::index_at;
 use super::{RequestContext, Service, schedules};
 use crate::convert;
+use crate::failure::{self, Result};
 use synod_log::backup::{ProvenanceOperation, SpecRecord};
 use synod_log::queues::{QueryVersion, QueueAction, QueueConfig};
 use synod_log::state_machine::SystemState;
 use synod_log::value::Operation;
 use synod_log::{Index, Time};
-use synod_member::failure::{self, Result};
 use synod_paxos::Rejection;
 use synod_proto::admin::v1::{
     self as wire, DeclarationResult, ExistingQueue, JobDeclarationResults, JobDeclarations,
@@ -41,7 +41,9 @@ fn result(name: String, comparison: Result<Comparison>) -> Option<DeclarationRes
         Ok(found) => {
             Some(DeclarationResult { name, is_current: found == Comparison::Current, error: String::new() })
         }
-        Err(failure) => Some(DeclarationResult { name, is_current: false, error: failure.message }),
+        Err(failure) => {
+            Some(DeclarationResult { name, is_current: false, error: failure.into_failure().message })
+        }
     }
 }
 

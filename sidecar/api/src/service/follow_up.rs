@@ -2,12 +2,12 @@
 //! markers (docs: design/retention.md, "Follow-up work"). The decisions are in `synod-log`; these are the loops around them.
 
 use super::queues;
+use crate::failure::{self, Result};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::retention::ExpiryScan;
 use synod_log::value::Operation;
 use synod_log::{ApplyError, SystemState};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, RequestError};
 use synod_member::replica::log_view::{ReadView, with_view};
 use synod_member::replica::shared::Shared;

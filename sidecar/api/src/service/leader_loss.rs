@@ -2,8 +2,8 @@
 //! (docs: design/state.md, "Watches need a leader").
 
 use super::{ResponseStream, Service};
+use crate::failure;
 use futures::StreamExt;
-use synod_member::failure;
 use synod_proto::v1::Reason;
 
 impl Service {
@@ -30,7 +30,7 @@ impl Service {
         Box::pin(futures::stream::try_unfold((messages, cut_off), |(mut messages, mut cut_off)| async move {
             let message = tokio::select! {
                 biased;
-                failure = &mut cut_off => return Err(Box::new(failure)),
+                failure = &mut cut_off => return Err(failure::Error::new(failure)),
                 message = messages.next() => message.transpose()?,
             };
             Ok(message.map(|message| (message, (messages, cut_off))))

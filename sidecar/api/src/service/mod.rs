@@ -23,6 +23,7 @@ mod session_quota;
 pub(crate) mod tables;
 mod trace_headers;
 
+use crate::failure::{self, Result};
 use futures::Stream;
 use permits::{Permit, Permits};
 use scope::Remote;
@@ -30,7 +31,6 @@ use session_quota::SessionQuotas;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_member::failure::{self, Result};
 use synod_member::maintenance::checkpoints::Checkpoints;
 use synod_member::replica::shared::Shared;
 use synod_net::connections::Caller;

@@ -2,11 +2,11 @@
 //! leader's privileges.
 
 use crate::convert;
+use crate::failure::{self, Result};
 use sha2::{Digest, Sha256};
 use std::sync::OnceLock;
 use std::time::Duration;
 use synod_log::{SessionId, limits};
-use synod_member::failure::{self, Result};
 use synod_net::access::{Categories, Permission, Principal, token_expired};
 use synod_net::runtime::clock;
 use synod_proto::v1::append_request::Identity;
@@ -92,7 +92,8 @@ impl Remote {
         if request.fence.is_some() {
             return Err(self
                 .principal
-                .deny("append", "is remote, and only a member's own pod may append with a fence"));
+                .deny("append", "is remote, and only a member's own pod may append with a fence")
+                .into());
         }
         match &mut request.identity {
             // The core rejects a key of invalid length.
@@ -143,7 +144,7 @@ impl Remote {
              the quota",
             limit.as_secs()
         );
-        Err(self.principal.deny("append", &why))
+        Err(self.principal.deny("append", &why).into())
     }
 
     pub(super) fn check_entries(&self, entries: &[EntryView<'_>]) -> Result<()> {
@@ -155,7 +156,7 @@ impl Remote {
             return Ok(());
         }
         let why = "may append only entries that have tags, all of them in the grant's `categories.append`";
-        Err(self.principal.deny("append", why))
+        Err(self.principal.deny("append", why).into())
     }
 
     /// The categories that it may read; `None` for the whole log.
@@ -164,9 +165,10 @@ impl Remote {
     }
 
     /// Denies a request that would reveal other categories. The audit log gets no tag, since a tag may have to be erased.
-    pub(super) fn deny_category(&self, request: &str) -> Box<Failure> {
+    pub(super) fn deny_category(&self, request: &str) -> failure::Error {
         self.principal
             .deny(request, "may read only the streams in the grant's `categories.read`: name one of those")
+            .into()
     }
 
     /// Fails unless it may read the streams whose tags begin with `prefix`.
@@ -256,6 +258,6 @@ impl Remote {
             "may not use {kind} {name:?}: begin the name with \"{}/\", or set allConsumers on the grant",
             self.principal.grant.name
         );
-        Err(self.principal.deny(kind, &why))
+        Err(self.principal.deny(kind, &why).into())
     }
 }

@@ -1,11 +1,11 @@
 //! Limits how many sessions each user of the socket may open, so that one application cannot
 //! fill the whole table. A grant has its share of the table instead.
 
+use crate::failure::{self, Result};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 use synod_log::{SessionId, Settings};
-use synod_member::failure::{self, Result};
 use synod_proto::v1::{Reason, Resource};
 use tokio::time::Instant;
 
@@ -38,7 +38,7 @@ impl SessionQuotas {
             "this user has opened {quota} sessions at this member, which is its quota: close some, or wait until they \
              expire"
         );
-        Err(Box::new(failure::rejected(Reason::QuotaExceeded.of(Resource::Session), message)))
+        Err(failure::Error::new(failure::rejected(Reason::QuotaExceeded.of(Resource::Session), message)))
     }
 
     pub(super) fn record_open(&self, user: User, session: SessionId) {

@@ -4,6 +4,7 @@ pub(super) mod reserve;
 
 use super::read::consistency;
 use super::{RequestContext, Service};
+use crate::failure::{self, Result, ensure_active};
 use parking_lot::Mutex;
 use reserve::{Budgets, Exemption, Period};
 use std::collections::BTreeMap;
@@ -13,7 +14,6 @@ use synod_log::locks::LockAction;
 use synod_log::queues::{QueueAction, Settlement};
 use synod_log::value::{Append, ConsumerOperation, Operation};
 use synod_log::{ApplyError, Reply, SystemState, limits};
-use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::driver::Handle;
 use synod_member::space::{DiskFull, SpaceLevel};
 use synod_net::access::{Cost, RateClass};
@@ -55,13 +55,13 @@ impl RequestContext {
     /// Waits until the client's quota allows a request that the client port has not charged.
     pub(super) async fn charge_request(&self, class: RateClass) -> Result<()> {
         let Some(remote) = &self.remote else { return Ok(()) };
-        remote.principal.charge(class, &[Cost::Request]).await
+        Ok(remote.principal.charge(class, &[Cost::Request]).await?)
     }
 
     /// Waits until the client's quota allows it to write this much.
     pub(crate) async fn charge_bytes(&self, bytes: usize) -> Result<()> {
         let Some(remote) = &self.remote else { return Ok(()) };
-        remote.principal.charge(RateClass::General, &[Cost::Bytes(bytes)]).await
+        Ok(remote.principal.charge(RateClass::General, &[Cost::Bytes(bytes)]).await?)
     }
 }
 

@@ -1,10 +1,10 @@
 //! The two forms of a condition, which the core knows as one: a query and an index.
 
+use crate::failure::{self, Result};
 use crate::position::{Position, QueryHash};
 use crate::service::read::consistency;
 use synod_log::limits;
 use synod_log::value::Append;
-use synod_member::failure::{self, Result};
 use synod_member::replica::shared::Shared;
 use synod_proto::v1::{Condition, Query};
 use tokio::time::Instant;

@@ -2,13 +2,13 @@
 
 use super::PreparedAppend;
 use crate::convert;
+use crate::failure;
+use crate::failure::Result;
 use crate::service::{RequestContext, Service};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_log::limits;
 use synod_log::value::Operation;
-use synod_member::failure;
-use synod_member::failure::Result;
 use synod_member::replica::driver::{CommandOutcome, Handle};
 use synod_proto::AppendView;
 use synod_proto::v1::{AppendOutcome, AppendResponse, Failure, Reason, Resource};
@@ -23,7 +23,7 @@ const ADMISSION_TIMEOUT: Duration = Duration::from_millis(250);
 enum Admission {
     Proposed,
     Duplicate(AppendResponse),
-    Rejected(Box<Failure>),
+    Rejected(failure::Error),
 }
 
 /// What admission control has decided for each append of a group.
@@ -40,7 +40,7 @@ fn decode_group(encoded: &[Bytes]) -> Result<Vec<AppendView<'_>>> {
             "a group has at most {MAX_APPENDS} appends, with {} entries together: split it",
             limits::BATCH_ENTRIES
         );
-        Box::new(failure::rejected(Reason::TooLarge.of(Resource::Request), message))
+        failure::Error::new(failure::rejected(Reason::TooLarge.of(Resource::Request), message))
     };
     if encoded.len() > MAX_APPENDS {
         return Err(too_large());
@@ -109,7 +109,7 @@ impl AdmittedGroup {
         let mut proposed = proposed.into_iter();
         let outcome = |admission| match admission {
             Admission::Duplicate(response) => succeeded(response),
-            Admission::Rejected(failure) => failed(*failure),
+            Admission::Rejected(failure) => failed(failure.into_failure()),
             Admission::Proposed => match proposed.next() {
                 Some(Ok(reply)) => succeeded(convert::append_response(reply)),
                 Some(Err(rejection)) => failed(failure::append_error(&handle.explain(rejection))),

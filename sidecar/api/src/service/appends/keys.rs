@@ -1,11 +1,11 @@
 //! The lookup of idempotency keys.
 
 use crate::convert;
+use crate::failure::{self, Result};
 use crate::service::read::consistency;
 use crate::service::{RequestContext, Service};
 use synod_log::appends::KeyUse;
 use synod_log::{Index, limits};
-use synod_member::failure::{self, Result};
 use synod_member::replica::log_view::{ReadView, with_view};
 use synod_proto::v1::{IdempotencyKey, LookupKeyRequest, LookupKeyResponse};
 

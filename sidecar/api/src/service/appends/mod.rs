@@ -7,10 +7,10 @@ mod keys;
 use super::read::truncation::{self, Purpose};
 use super::{RequestContext, Service, tables, trace_headers};
 use crate::convert;
+use crate::failure::{self, Result, ensure_active};
 use std::time::Duration;
 use synod_log::state_machine::Reply;
 use synod_log::value::{Identity, Operation, SessionOperation};
-use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::indexer;
 use synod_net::access::RateClass;
@@ -112,7 +112,7 @@ impl Service {
         let prepared = self.prepare_append(context, &handle, AppendView::new(request, &entries)).await;
         // The limit of appends in flight does not count this copy of their names.
         drop(entries);
-        let operation = match prepared.map_err(|failure| failure.before_append())? {
+        let operation = match prepared.map_err(|error| error.into_failure().before_append())? {
             PreparedAppend::New(operation) => operation,
             PreparedAppend::Duplicate(response) => return Ok(response),
         };

@@ -1,12 +1,12 @@
 //! Waits for a lock on behalf of a client. If the client goes away, nothing is undone (docs: design/queues.md, "Lost responses").
 
 use super::to_proto;
+use crate::failure::{self, Result};
 use crate::service::{RequestContext, Service};
 use futures::future::OptionFuture;
 use std::time::Duration;
 use synod_log::limits;
 use synod_log::locks::{LockAction, LockRequest, LockStatus};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::LockChanges;
 use synod_proto::v1::{AcquireLockRequest, AcquireLockResponse, Reason};
 use tokio::time::Instant;

@@ -5,13 +5,13 @@ mod prefix_watch;
 
 use super::read::consistency;
 use super::{RequestContext, ResponseStream, Service};
+use crate::failure::{self, Result};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::locks::{LockAction, LockOperation, LockReply, LockStatus, LockValue, Locks};
 use synod_log::value::Operation;
 use synod_log::{Reply, names};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, LockChanges};
 use synod_member::replica::shared::Shared;
 use synod_net::access::Permission;

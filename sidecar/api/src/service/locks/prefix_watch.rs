@@ -4,12 +4,12 @@
 //! A watch keeps only its position, so a slow reader costs no memory. If the changes that it needs are forgotten, it lists again.
 
 use super::{HEARTBEAT, PAGE_LOCKS, read_page, to_proto};
+use crate::failure::{self, Result};
 use crate::service::read::consistency;
 use crate::service::{RequestContext, ResponseStream, Service};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::locks::{HolderChanges, Locks};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_proto::v1::{LockChange, WatchLocksRequest, WatchLocksResponse};
 use tokio::sync::watch;

@@ -2,6 +2,7 @@
 
 use super::hosts::Session;
 use super::messages;
+use crate::failure::{self, Result};
 use crate::service::permits::Permit;
 use crate::service::read::consistency;
 use crate::service::read::pages::{PAGE, PagePermit, acquire_permit};
@@ -13,7 +14,6 @@ use synod_log::checkpoints::Checkpoints;
 use synod_log::history::Range;
 use synod_log::machines::hosting::Step;
 use synod_log::machines::{MachineAction, MachineOperation, Machines, ReplicaName, Search};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Position, StatusSummary, TailReader};
 use synod_member::replica::log_view::{Page, ReadError, ReadView, Scan, with_view};
 use synod_net::runtime::task::spawn;

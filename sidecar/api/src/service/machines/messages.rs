@@ -1,5 +1,6 @@
 //! Converts between the messages of a replica and the types of `synod_log::machines::hosting`.
 
+use crate::failure::{self, Result, invalid};
 use crate::service::RequestContext;
 use crate::service::checkpoints::parse_digest;
 use crate::service::read::selection::Selection;
@@ -7,7 +8,6 @@ use synod_log::machines::hosting::{Failure as Fault, Instruction, Method, Report
 use synod_log::machines::{Cause, ReplicaName, Stop, Ticket};
 use synod_log::query::Query;
 use synod_log::{Index, encoding};
-use synod_member::failure::{self, Result, invalid};
 use synod_member::maintenance::checkpoints::to_proto;
 use synod_proto::v1::follow_machine_response::Instruction as Wire;
 use synod_proto::v1::{

@@ -26,6 +26,7 @@ use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
 use super::read::selection::{Mode, Selection};
 use super::{RequestContext, ResponseStream, Service};
 use crate::convert;
+use crate::failure::{self, Result, invalid};
 use bytes::Bytes;
 use follow::Follower;
 use futures::StreamExt;
@@ -36,7 +37,6 @@ use std::time::Duration;
 use synod_log::machines::{Change, MachineAction, MachineError, MachineOperation, Machines, ReplicaName};
 use synod_log::value::Entry;
 use synod_log::{ApplyError, Index};
-use synod_member::failure::{self, Result, invalid};
 use synod_net::access::Permission;
 use synod_proto::v1::{
     AdmitCommandRequest, AdmitCommandResponse, FollowMachineRequest, FollowMachineResponse,

@@ -1,11 +1,11 @@
 //! Whether the state that a replica has was built from this log. After a restore or a rollback, its index would mean other entries.
 
+use crate::failure::{self, Result};
 use crate::log_id;
 use crate::service::read::{consistency, rollback};
 use synod_log::{Index, Time};
-use synod_member::failure::{self, Result};
 use synod_member::replica::shared::Shared;
-use synod_proto::v1::{Failure, Reason, StoredPosition};
+use synod_proto::v1::{Reason, StoredPosition};
 use tokio::time::Instant;
 
 /// Some languages store a time in milliseconds.
@@ -44,6 +44,6 @@ fn check_log(shared: &Shared, stored: &str) -> Result<()> {
     })
 }
 
-fn other_log(cause: &str) -> Box<Failure> {
+fn other_log(cause: &str) -> failure::Error {
     failure::rejected(Reason::OtherLog, format!("{cause}: rebuild your copy, without a position")).into()
 }

@@ -2,6 +2,7 @@
 
 use super::status::QueueState;
 use super::unknown_queue;
+use crate::failure::{self, Result};
 use crate::service::{RequestContext, Service};
 use std::collections::BTreeSet;
 use synod_log::history::Range;
@@ -9,7 +10,6 @@ use synod_log::query::Query;
 use synod_log::queues::{Backfill, Match, QueryVersion, QueueAction, QueueReply};
 use synod_log::state_machine::SystemState;
 use synod_log::{Index, limits};
-use synod_member::failure::{self, Result};
 use synod_proto::v1::Reason;
 use tokio::time::Instant;
 

@@ -5,10 +5,10 @@
 
 use super::operation;
 use super::status::QueueState;
+use crate::failure::{Result, ensure_writable};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_log::queues::{ClaimStep, Lookahead, QueueAction};
-use synod_member::failure::{Result, ensure_writable};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::shared::Shared;
 use tokio::time::Instant;

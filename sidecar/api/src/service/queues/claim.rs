@@ -4,6 +4,7 @@ use super::declarations::{self, Scope, SharedChooser};
 use super::jobs::JobReader;
 use super::status::QueueState;
 use super::{config, operation, priorities, unknown_queue};
+use crate::failure::{self, Result, ensure_active, ensure_writable};
 use crate::service::read::consistency;
 use crate::service::{RequestContext, Service};
 use crate::{log_id, receipts};
@@ -20,7 +21,6 @@ use synod_log::queues::{
     Lookahead, QueueAction, QueueProgress, QueueReply, Receipt, Scan, Settlement,
 };
 use synod_log::{ClusterId, Index, limits};
-use synod_member::failure::{self, Result, ensure_active, ensure_writable};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::ReadView;
 use synod_member::replica::shared::Shared;

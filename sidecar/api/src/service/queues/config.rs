@@ -1,9 +1,9 @@
 //! A queue's configuration, to and from its message.
 
 use crate::convert;
+use crate::failure::{self, Result};
 use std::time::Duration;
 use synod_log::queues::QueueConfig;
-use synod_member::failure::{self, Result};
 use synod_proto::v1;
 
 pub(super) const NO_FILTER: &str = "a queue needs a `config.query` with at least one item: to make every entry a job, set `config.all_entries`";

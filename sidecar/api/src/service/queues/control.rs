@@ -5,6 +5,7 @@ use super::status::QueueState;
 use super::targets::Targets;
 use super::{config, deaths, unknown_queue};
 use crate::convert;
+use crate::failure::{self, Result, ensure_active, ensure_writable};
 use crate::service::read::consistency;
 use crate::service::{RequestContext, Service};
 use std::time::Duration;
@@ -15,7 +16,6 @@ use synod_log::queues::{
 };
 use synod_log::settings::Settings;
 use synod_log::{Index, Reply, limits};
-use synod_member::failure::{self, Result, ensure_active, ensure_writable};
 use synod_net::access::Permission;
 use synod_paxos::Rejection;
 use synod_proto::v1::{
@@ -186,7 +186,7 @@ impl Service {
             context.remote.as_ref().filter(|_| !context.owns(state) && (changes_type || changes_jobs))
         {
             let rule = "may set `dead_letter_type`, or change the jobs of a queue that has one, only in a queue that it has created";
-            return Err(remote.principal.deny("queue", rule));
+            return Err(remote.principal.deny("queue", rule).into());
         }
         if changes_type {
             deaths::reporting_grant(&self.shared, &state.owner)?;

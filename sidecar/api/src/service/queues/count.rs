@@ -3,6 +3,7 @@
 mod pages;
 
 use super::jobs::{JobReader, PAGE_BYTES, look_up};
+use crate::failure::Result;
 use lru::LruCache;
 use pages::{Backlog, CountedPage, PAGE, Pages, PostingsVersion};
 use parking_lot::Mutex;
@@ -12,7 +13,6 @@ use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::query::{TermHash, TermQuery};
 use synod_log::queues::{Postings, QueueProgress, TimerSearch, all_timers, root_bucket};
-use synod_member::failure::Result;
 use synod_member::replica::log_view::{ReadError, ReadView, Searcher};
 use tokio::sync::Semaphore;
 

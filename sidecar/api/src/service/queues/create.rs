@@ -6,6 +6,7 @@
 use super::status::QueueState;
 use super::{config, unknown_queue};
 use crate::convert;
+use crate::failure::{self, Result};
 use crate::service::{RequestContext, Service};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,8 +15,7 @@ use synod_log::history::Range;
 use synod_log::query::Query;
 use synod_log::queues::{FinishedJobs, QueryVersion, QueueAction, QueueConfig, QueueReply};
 use synod_log::{ApplyError, Index, Settings, SystemState, limits};
-use synod_member::failure::{self, Result};
-use synod_proto::v1::{self, CreateQueueRequest, CreateQueueResponse, Failure, Reason, Resource};
+use synod_proto::v1::{self, CreateQueueRequest, CreateQueueResponse, Reason, Resource};
 use tokio::time::Instant;
 
 /// How often the leader looks for unfinished widenings.
@@ -32,11 +32,11 @@ pub(super) enum Start {
     Reviewed,
 }
 
-fn conflict(message: String) -> Box<Failure> {
+fn conflict(message: String) -> failure::Error {
     failure::rejected(Reason::Conflict.of(Resource::Queue), message).into()
 }
 
-fn would_repeat(FinishedJobs { queue, range, .. }: &FinishedJobs) -> Box<Failure> {
+fn would_repeat(FinishedJobs { queue, range, .. }: &FinishedJobs) -> failure::Error {
     conflict(format!(
         "the queue {queue:?} has finished jobs that this new queue would run again. To add types to a queue, create it under \
          its present name. Otherwise set `after` to {} to skip all entries up to its last finished job, unfinished ones too; \

@@ -1,5 +1,6 @@
 //! Appends the entries that report new dead letters. [`DeathScan`] decides what they are.
 
+use crate::failure::{self, Result, ensure_writable};
 use crate::service::admission::reserve::Exemption;
 use crate::service::read::consistency;
 use crate::service::{RequestContext, Service};
@@ -10,7 +11,6 @@ use synod_log::grants::Owner;
 use synod_log::queues::DeathScan;
 use synod_log::value::Operation;
 use synod_log::{ApplyError, SystemState};
-use synod_member::failure::{self, Result, ensure_writable};
 use synod_member::replica::driver::{Handle, RequestError};
 use synod_member::replica::log_view::{ReadView, with_view};
 use synod_member::replica::shared::Shared;

@@ -4,6 +4,7 @@
 use super::jobs::JobReader;
 use super::status::QueueState;
 use crate::convert;
+use crate::failure::{self, Result};
 use crate::service::RequestContext;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
@@ -11,7 +12,6 @@ use std::sync::Arc;
 use synod_log::query::Query;
 use synod_log::queues::{Choice, JobChooser, Scan};
 use synod_log::{Index, Settings};
-use synod_member::failure::{self, Result};
 use synod_proto::v1;
 
 /// The queries that a claim's worker has declared, by the name of the queue.

@@ -1,6 +1,7 @@
 //! Finds and reads the entries of jobs. A scan still takes a job whose deletion awaits its follow-up, but no client gets it.
 
 use super::strays::Strays;
+use crate::failure::Result;
 use crate::service::read::pages::acquire_permit;
 use crate::service::read::selection::{Mode, Selection};
 use crate::service::scope::Remote;
@@ -13,7 +14,6 @@ use synod_log::queues::{
 use synod_log::reads::has_expired_since;
 use synod_log::value::LogEntry;
 use synod_log::{Index, Time};
-use synod_member::failure::Result;
 use synod_member::replica::driver::{Handle, PageSize};
 use synod_member::replica::log_view::{Page, ReadError, ReadView, Scan, Searcher, with_view};
 use synod_proto::v1::Entry;

@@ -25,6 +25,7 @@ pub(crate) use monitor::{QueueStats, monitor};
 
 use super::read::consistency;
 use super::{RequestContext, Service};
+use crate::failure::{self, Result};
 use crate::receipts;
 use status::QueueState;
 use std::collections::BTreeSet;
@@ -33,7 +34,6 @@ use synod_log::queues::{JobFilter, Match, QueueAction, QueueOperation, QueueRepl
 use synod_log::state_machine::Reply;
 use synod_log::value::Operation;
 use synod_log::{ApplyError, Index, limits};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::shared::Shared;
 use synod_net::access::{Permission, RateClass};
@@ -69,8 +69,8 @@ pub(super) async fn find_unreached_job(
     Ok(Box::pin(state.reader(&handle, deadline).find(vec![index])).await?.pop())
 }
 
-fn unknown_queue(name: &str) -> Box<Failure> {
-    Box::new(failure::rejection(&ApplyError::NoSuchQueue { name: name.to_owned() }.into()))
+fn unknown_queue(name: &str) -> failure::Error {
+    failure::Error::new(failure::rejection(&ApplyError::NoSuchQueue { name: name.to_owned() }.into()))
 }
 
 pub(super) fn operation(name: &str, action: QueueAction) -> Operation {
@@ -129,7 +129,7 @@ impl RequestContext {
         self.check_queue(name)?;
         self.remote
             .as_ref()
-            .map_or(Ok(()), |remote| remote.principal.require("queue", Some(Permission::Read)))
+            .map_or(Ok(()), |remote| Ok(remote.principal.require("queue", Some(Permission::Read))?))
     }
 }
 

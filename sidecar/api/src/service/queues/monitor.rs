@@ -4,6 +4,7 @@
 use super::jobs::look_up;
 use super::status::QueueState;
 use super::{catch_up, deaths, operation};
+use crate::failure::{Result, ensure_active, ensure_writable};
 use crate::service::Service;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -13,7 +14,6 @@ use synod_log::queues::{JobPosition, Lookahead, QueueAction, TimerSearch};
 use synod_log::state_machine::SystemState;
 use synod_log::timers::TIMER_STEP;
 use synod_log::value::{ClockOperation, Operation};
-use synod_member::failure::{Result, ensure_active, ensure_writable};
 use synod_member::replica::log_view::Searcher;
 use synod_member::replica::shared::Shared;
 use synod_proto::v1;

@@ -3,11 +3,11 @@
 use super::listing::{JobSelection, job_page};
 use super::status::QueueState;
 use super::unknown_queue;
+use crate::failure::{self, Result};
 use crate::service::read::consistency;
 use crate::service::{RequestContext, Service};
 use synod_log::history::Range;
 use synod_log::{Index, queues};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_proto::v1::{GetJobRequest, GetJobResponse, JobOutcome, JobState};
 

@@ -1,8 +1,8 @@
 //! The order in which a claim tries its queues.
 
+use crate::failure::{self, Result};
 use std::collections::BTreeSet;
 use synod_log::limits;
-use synod_member::failure::{self, Result};
 
 /// The names of a claim's queues, in the order in which it prefers them. `random` returns uniform numbers.
 ///

@@ -5,11 +5,11 @@ use super::create::Start;
 use super::status::QueueState;
 use super::unknown_queue;
 use crate::convert;
+use crate::failure::{self, Result};
 use crate::service::{RequestContext, Service};
 use synod_log::Index;
 use synod_log::queues::QueueConfig;
 use synod_log::state_machine::SystemState;
-use synod_member::failure::{self, Result};
 use synod_proto::admin::v1::{QueuePreview, QueueStart};
 use synod_proto::v1::{CreateQueueRequest, Reason, Resource, UpdateQueueRequest};
 

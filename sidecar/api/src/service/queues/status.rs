@@ -4,6 +4,7 @@ use super::count::Untracked;
 use super::jobs::JobReader;
 use super::strays::Strays;
 use super::{config, deaths};
+use crate::failure::{self, Result};
 use std::sync::Arc;
 use synod_log::grants::Owner;
 use synod_log::history::Range;
@@ -12,7 +13,6 @@ use synod_log::queues::{
 };
 use synod_log::state_machine::SystemState;
 use synod_log::{ApplyError, Index};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::ReadView;
 use synod_member::replica::shared::Shared;
@@ -306,7 +306,7 @@ impl QueueState {
         if self.has_unreported_deaths
             && let Err(failure) = deaths::reporting_grant(shared, &self.owner)
         {
-            return Some(failure.message);
+            return Some(failure.into_failure().message);
         }
         // Jobs in flight give their records back when they are done.
         let is_busy = self.progress.available + self.leased > 0 || self.progress.has_idle_groups();

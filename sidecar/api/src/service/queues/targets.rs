@@ -1,7 +1,7 @@
 //! Which jobs a request to cancel or retry selects.
 
+use crate::failure::{self, Result};
 use synod_log::queues::JobStatus;
-use synod_member::failure::{self, Result};
 use synod_proto::v1::{JobState, JobsInState};
 
 /// The jobs of a request, and the check that they must pass.

@@ -1,9 +1,9 @@
 //! The requested freshness of a response (docs: design/protocol.md, "Leases and reads").
 
 use super::rollback;
+use crate::failure::{self, Result, ensure_active};
 use crate::position::Position;
 use std::time::Duration;
-use synod_member::failure::{self, Result, ensure_active};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::shared::Shared;
 use synod_paxos::{Consistency as Freshness, Index};

@@ -4,12 +4,12 @@
 //! until the reader polls. When the stream ends, the reader's resources (its subscriber permit, files) are
 //! released, even if its connection stays open.
 
+use crate::failure::Result;
 use futures::{Stream, StreamExt};
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use synod_member::failure::Result;
 use synod_net::runtime::task::spawn;
 use synod_proto::v1::Failure;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc, oneshot};

@@ -3,6 +3,7 @@
 use super::consistency;
 use super::page_read::out_of_date;
 use super::rows::RowReader;
+use crate::failure::{self, Result};
 use crate::log_id;
 use crate::position::{Position, QueryHash};
 use crate::service::{RequestContext, Service};
@@ -13,7 +14,6 @@ use synod_log::reads::{Moment, Reset};
 use synod_log::retention::Footprint;
 use synod_log::value::Entry;
 use synod_log::{ClusterId, Index, Time, limits};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, RequestError};
 use synod_member::replica::log_view::{Listing, NameKind, ReadError, ReadView, with_view};
 use synod_net::access::is_category;

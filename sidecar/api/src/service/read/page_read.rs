@@ -5,6 +5,7 @@ use super::loads::{self, CacheReader, Earlier, Lookup};
 use super::pages::{MAX_PAGE, PAGE, PagePermit, acquire_permit, clamp};
 use super::selection::{Mode, Selection, new_feed, parse_mode};
 use super::truncation::{self, Purpose};
+use crate::failure::{self, Result};
 use crate::position::Position;
 use crate::service::scope::Remote;
 use crate::{convert, log_id};
@@ -13,7 +14,6 @@ use synod_log::ClusterId;
 use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::reads::{Moment, Reset, ResumeToken, Snapshot, StateFilter};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, PageSize};
 use synod_member::replica::log_view::{ReadError, ReadView, Scan, with_view};
 use synod_member::replica::shared::Shared;
@@ -42,7 +42,7 @@ pub(crate) struct PageRead {
 type Response = (ReadResponse, Option<PagePermit>);
 
 /// A reset is an error, so that a client that does not expect one cannot take it for the end of the stream.
-pub(super) fn out_of_date(reset: Reset) -> Box<Failure> {
+pub(super) fn out_of_date(reset: Reset) -> failure::Error {
     let message = match reset {
         Reset::Changed => {
             "entries that the reader has may have been deleted or redacted since: discard them, and read from the beginning"

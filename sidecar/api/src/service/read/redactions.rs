@@ -2,13 +2,13 @@
 
 use super::pages::PAGE;
 use super::selection::Selection;
+use crate::failure;
 use std::collections::BTreeMap;
 use synod_log::Index;
 use synod_log::history::Range;
 use synod_log::query::{Query, QueryItem, TermHash};
 use synod_log::reads::Source;
 use synod_log::value::{Entry, LogEntry};
-use synod_member::failure;
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::{ReadError, ReadView, with_view};
 use synod_proto::v1::{self, Failure, Reason};
@@ -131,7 +131,7 @@ impl Redactions {
 }
 
 /// The error of a consumer that has reached the markers of these entries, which end at `through`.
-pub(super) fn redaction_failure(redacted: &[v1::Entry], through: Index) -> Box<Failure> {
+pub(super) fn redaction_failure(redacted: &[v1::Entry], through: Index) -> failure::Error {
     let [first, last] = [redacted.first(), redacted.last()].map(|entry| entry.map_or(0, |entry| entry.index));
     let advice = format!(
         "an erasure has redacted entries that this consumer has passed: read the indexes {first} to {last} again, remove what \
@@ -141,7 +141,7 @@ pub(super) fn redaction_failure(redacted: &[v1::Entry], through: Index) -> Box<F
 }
 
 /// The error of a consumer that has reached a tombstone which it does not select. The stream's name may be personal data.
-pub(super) fn erasure_failure(tombstone: Index) -> Box<Failure> {
+pub(super) fn erasure_failure(tombstone: Index) -> failure::Error {
     let advice = format!(
         "a stream of which this consumer has passed entries was erased: read its tombstone at index {}, remove what you have \
          copied from that stream",
@@ -150,7 +150,7 @@ pub(super) fn erasure_failure(tombstone: Index) -> Box<Failure> {
     consumer_failure(&advice, tombstone)
 }
 
-fn consumer_failure(advice: &str, through: Index) -> Box<Failure> {
+fn consumer_failure(advice: &str, through: Index) -> failure::Error {
     let message = format!(
         "{advice}, and advance the consumer to {}. A projection is told of erasures without stopping. If the consumer keeps no \
          copy, set `retained_only`",

@@ -9,21 +9,21 @@ use super::selection::{Mode, Selection, new_feed, parse_mode};
 use super::start::starts_at_consumer;
 use super::subscription::{self, Format, Subscription};
 use crate::convert;
+use crate::failure::{self, Result};
 use crate::log_id;
 use crate::position::Position;
 use crate::service::{RequestContext, ResponseStream, Service, trace_headers};
 use futures::TryStreamExt;
 use std::sync::Arc;
 use synod_log::Index;
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::ReadView;
 use synod_net::access::{Permission, RateClass};
 use synod_net::connections::ResponseMemory;
 use synod_net::spans;
 use synod_proto::v1::{
-    Failure, ReadMode, ReadRequest, ReadResponse, ReadStreamRequest, Reason, SubscribeRequest,
-    SubscribeResponse, TailRequest, TailResponse,
+    ReadMode, ReadRequest, ReadResponse, ReadStreamRequest, Reason, SubscribeRequest, SubscribeResponse,
+    TailRequest, TailResponse,
 };
 
 /// Largest number of reads in one batch.
@@ -150,7 +150,7 @@ impl Service {
 }
 
 /// Adds to `COMPACTED` the newest checkpoint of `name`, if a reader can continue from it.
-fn add_checkpoint_hint(mut failure: Box<Failure>, handle: &Handle, name: &str) -> Box<Failure> {
+fn add_checkpoint_hint(mut failure: failure::Error, handle: &Handle, name: &str) -> failure::Error {
     if let (Reason::Compacted, Some(first)) = (failure.reason(), failure.first_index.map(Index)) {
         let newest = handle.checkpoints().borrow().get(name).last().map(|newest| newest.index);
         *failure = failure::compacted(first, newest.filter(|newest| newest.next() >= first));

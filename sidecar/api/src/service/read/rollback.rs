@@ -3,10 +3,10 @@
 //! Such a log keeps its id, and gives the indexes of the lost entries to new ones. Once it has grown past the reader, only the times
 //! show the difference: they never decrease along a log, and the new entries are later than all that the reader has seen.
 
+use crate::failure::Result;
 use synod_files::index::Direction;
 use synod_log::history::Range;
 use synod_log::{Index, Time};
-use synod_member::failure::Result;
 use synod_member::replica::driver::{Handle, PageSize};
 use synod_member::replica::log_view::{ReadView, with_view};
 use tokio::time::Instant;

@@ -3,6 +3,7 @@
 use super::loads::{self, CacheReader, Lookup};
 use super::pages::{self, PAGE};
 use super::selection::{Mode, Selection};
+use crate::failure::{self, Result};
 use prost::Message;
 use synod_files::index::Direction;
 use synod_log::Index;
@@ -10,7 +11,6 @@ use synod_log::history::Range;
 use synod_log::query::{Query, QueryItem, TermQuery};
 use synod_log::retention::Footprint;
 use synod_log::value::LogEntry;
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::{Handle, PageSize};
 use synod_member::replica::log_view::{ReadError, ReadView, Scan, Searcher, with_view};
 use synod_proto::v1::{GetRowsResponse, ReadResponse, Reason, Row};

@@ -3,6 +3,7 @@
 use super::encoding::encode_page;
 use super::pages::{PAGE, PagePermit, acquire_permit};
 use crate::convert;
+use crate::failure::{self, Result};
 use crate::position::{Position, QueryHash};
 use crate::service::scope::Remote;
 use std::collections::BTreeSet;
@@ -13,7 +14,6 @@ use synod_log::query::{Query, TermQuery};
 use synod_log::reads::{Feed, Moment, ResumeToken, StateFilter, last_tombstone_after};
 use synod_log::retention::Footprint;
 use synod_log::value::{LogEntry, SystemEntryKind};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::{Page, ReadError, ReadView, Scan};
 use synod_net::access::{Grant, Permission};

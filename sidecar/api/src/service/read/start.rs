@@ -2,10 +2,10 @@
 
 use super::selection::{Mode, Selection, new_feed};
 use super::{consistency, time_search};
+use crate::failure::{self, Result};
 use crate::position::Position;
 use synod_log::reads::{Coverage, ResumeToken};
 use synod_log::{Index, Time};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::{ReadView, with_view};
 use synod_member::replica::shared::Shared;

@@ -1,9 +1,9 @@
 //! Finds the position of a time in the log.
 
 use super::pages::acquire_permit;
+use crate::failure::Result;
 use synod_log::history::Range;
 use synod_log::{Index, Time};
-use synod_member::failure::Result;
 use synod_member::replica::driver::Handle;
 use synod_member::replica::log_view::{ReadView, with_view};
 use synod_proto::v1::Entry;

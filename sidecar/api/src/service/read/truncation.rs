@@ -1,8 +1,8 @@
 //! A truncated stream has no exact state. A request that needs one is rejected from the first day, and not after the first trim.
 
+use crate::failure::{self, Result};
 use std::time::Duration;
 use synod_log::query::{Query, category_of};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_paxos::Consistency;
 use tokio::time::Instant;

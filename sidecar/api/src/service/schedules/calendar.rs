@@ -1,6 +1,7 @@
 //! Cron expressions in time zones, with Vixie cron's rules for daylight saving time: a fixed time that the change skips or
 //! repeats has one tick, and an interval follows real time.
 
+use crate::failure::{self, Result};
 use crate::rfc3339::format_time;
 use croner::parser::{CronParser, Year};
 use croner::{Cron, Weekday};
@@ -9,7 +10,6 @@ use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::{SignedDuration, Timestamp};
 use synod_log::schedules::Calendar;
 use synod_log::{Time, limits};
-use synod_member::failure::{self, Result};
 
 /// How far the next tick is searched for. The 29th of February may be this far away.
 const HORIZON_YEARS: i16 = 8;

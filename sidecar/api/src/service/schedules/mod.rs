@@ -6,6 +6,7 @@ mod ticker;
 use super::read::consistency;
 use super::{RequestContext, Service};
 use crate::convert;
+use crate::failure::{self, Result};
 use crate::new_entries;
 use calendar::CronCalendar;
 use synod_log::schedules::{
@@ -13,7 +14,6 @@ use synod_log::schedules::{
 };
 use synod_log::value::{LogEntry, Operation};
 use synod_log::{Reply, Time, names};
-use synod_member::failure::{self, Result};
 use synod_net::access::Permission;
 use synod_net::runtime::clock;
 use synod_proto::v1::{self, Reason, Resource};

@@ -1,6 +1,7 @@
 //! The leader's loop around [`next_tick`].
 
 use super::calendar::CronCalendar;
+use crate::failure::{self, Result};
 use crate::service::{RequestContext, Service, queues};
 use futures::future::join_all;
 use std::sync::Arc;
@@ -8,7 +9,6 @@ use std::time::Duration;
 use synod_log::schedules::{Schedule, is_previous_job_unfinished, next_tick, reset_schedule, tick_clock};
 use synod_log::value::{ClockOperation, Entry, Operation};
 use synod_log::{SystemState, Time};
-use synod_member::failure::{self, Result};
 use synod_member::replica::driver::Handle;
 use synod_net::access::{Cost, Grant, Permission, RateClass};
 use synod_net::runtime::clock;

@@ -1,6 +1,7 @@
 //! The watch of a table: list the rows at one index, and subscribe from there.
 
 use super::at_least;
+use crate::failure::{self, Result};
 use crate::log_id;
 use crate::position::{Position, QueryHash};
 use crate::service::permits::Permit;
@@ -13,7 +14,6 @@ use crate::service::{RequestContext, ResponseStream, Service};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::Index;
-use synod_member::failure::{self, Result};
 use synod_proto::v1::{
     Entry, ListRowsRequest, ListRowsResponse, Reason, Resource, Row, SubscribeRequest, Tombstone,
     WatchTableRequest, WatchTableResponse,
@@ -153,7 +153,7 @@ impl Service {
         WatchTableRequest { table, prefix, after, position }: WatchTableRequest,
     ) -> Result<ResponseStream<WatchTableResponse>> {
         let query_hash = QueryHash::of_stream(&context.check_table(&table, &prefix)?);
-        synod_member::failure::ensure_not_moved(&self.shared)?;
+        crate::failure::ensure_not_moved(&self.shared)?;
         let permit = self.subscriber_permit(context)?;
         let has_position = Position::parse(&self.shared, &position, || Some(query_hash))?.is_some();
         let mut watcher = Watcher {

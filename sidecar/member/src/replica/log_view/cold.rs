@@ -33,6 +33,7 @@ static DECODE_PERMIT: Semaphore = Semaphore::const_new(1);
 
 /// Why evicted entries cannot be read.
 #[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
 pub enum ColdError {
     #[error("entries {range} are in object storage, and cannot be read now ({error}): try again")]
     Unavailable { range: history::Range, error: String },

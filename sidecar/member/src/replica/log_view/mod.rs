@@ -19,7 +19,7 @@ mod tombstones;
 mod view;
 
 pub use batch::BatchScan;
-pub(crate) use cold::ColdError;
+pub use cold::ColdError;
 pub use entries::Page;
 pub use names::Listing;
 pub use search::{Scan, Searcher};

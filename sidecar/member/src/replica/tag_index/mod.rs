@@ -25,7 +25,7 @@ use tokio::time::Instant;
 )]
 pub struct Behind {
     /// The last index that it covers.
-    pub(crate) through: Index,
+    pub through: Index,
 }
 
 /// The tag index of one driver's log; clones share it.

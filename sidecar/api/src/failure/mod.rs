@@ -1,13 +1,10 @@
 //! Failures of requests: each has a reason for programs, which maps to the same gRPC code on every request, and a
 //! human-readable message.
 
-use crate::maintenance::checkpoints::Error as CheckpointError;
-use crate::replica::driver::{RequestError, StatusSummary};
-use crate::replica::log_view::{ColdError, ReadError};
-use crate::replica::shared::Shared;
-use crate::replica::tag_index::Behind;
-use crate::space::DiskFull;
-use crate::storage::StorageError;
+mod error;
+
+pub use error::Error;
+
 use std::time::Duration;
 use synod_log::ApplyError;
 use synod_log::machines::MachineError;
@@ -15,6 +12,13 @@ use synod_log::membership::ChangeRejected;
 use synod_log::sessions::IdentityRejected;
 use synod_log::settings::SettingsError;
 use synod_log::value::CommandError;
+use synod_member::maintenance::checkpoints::Error as CheckpointError;
+use synod_member::replica::driver::{RequestError, StatusSummary};
+use synod_member::replica::log_view::{ColdError, ReadError};
+use synod_member::replica::shared::Shared;
+use synod_member::replica::tag_index::Behind;
+use synod_member::space::DiskFull;
+use synod_member::storage::StorageError;
 use synod_net::connections::SocketRejection;
 use synod_paxos::status::MemberState;
 use synod_paxos::{Index, Rejection};
@@ -22,8 +26,8 @@ use synod_proto::ErrorKind;
 use synod_proto::v1::{self, Failure, Outcome, Reason, Resource};
 use tonic::Status;
 
-/// The result of a request. The failure is boxed because it is much larger than most responses.
-pub type Result<T, E = Box<Failure>> = std::result::Result<T, E>;
+/// The result of a request.
+pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// Retry hint when there is no leader.
 const NO_LEADER_RETRY_HINT: Duration = Duration::from_millis(50);
@@ -46,8 +50,8 @@ pub fn rejected(kind: impl Into<ErrorKind>, message: impl ToString) -> Failure {
 }
 
 /// An `INVALID` failure.
-pub fn invalid(message: impl ToString) -> Box<Failure> {
-    Box::new(rejected(Reason::Invalid, message))
+pub fn invalid(message: impl ToString) -> Error {
+    Error::new(rejected(Reason::Invalid, message))
 }
 
 /// No consumer has this name.
@@ -318,22 +322,22 @@ pub fn request_error(error: &RequestError) -> Failure {
     }
 }
 
-impl From<RequestError> for Box<Failure> {
-    fn from(error: RequestError) -> Box<Failure> {
-        Box::new(request_error(&error))
+impl From<RequestError> for Error {
+    fn from(error: RequestError) -> Error {
+        Error::new(request_error(&error))
     }
 }
 
-impl From<Behind> for Box<Failure> {
-    fn from(behind: Behind) -> Box<Failure> {
+impl From<Behind> for Error {
+    fn from(behind: Behind) -> Error {
         let failure = rejected(Reason::Behind, behind).retry_after(NO_LEADER_RETRY_HINT);
-        Box::new(Failure { tail: Some(behind.through.0), ..failure })
+        Error::new(Failure { tail: Some(behind.through.0), ..failure })
     }
 }
 
-impl From<ReadError> for Box<Failure> {
-    fn from(error: ReadError) -> Box<Failure> {
-        Box::new(match error {
+impl From<ReadError> for Error {
+    fn from(error: ReadError) -> Error {
+        Error::new(match error {
             ReadError::Compacted { first } => compacted(first, None),
             ReadError::Incomplete { first } => rejected(
                 Reason::Compacted,
@@ -442,12 +446,12 @@ pub fn storage_error(error: &StorageError) -> Failure {
     }
 }
 
-impl From<CheckpointError> for Box<Failure> {
-    fn from(error: CheckpointError) -> Box<Failure> {
+impl From<CheckpointError> for Error {
+    fn from(error: CheckpointError) -> Error {
         if matches!(error, CheckpointError::Disk { .. }) {
             tracing::error!(%error, "cannot store a checkpoint");
         }
-        Box::new(checkpoint_error(&error))
+        Error::new(checkpoint_error(&error))
     }
 }
 
@@ -493,7 +497,7 @@ mod tests {
 
     #[test]
     fn a_request_that_cannot_reach_the_leader_names_the_link() {
-        let link = crate::replica::driver::BrokenLink { member: "n1".into(), leader: "n0".into() };
+        let link = synod_member::replica::driver::BrokenLink { member: "n1".into(), leader: "n0".into() };
         let error = RequestError::LeaderUnreachable { link: link.into(), is_unconfirmed_read: false };
         let failure = append_error(&error);
         assert_eq!((failure.reason(), failure.outcome()), (Reason::NoLeader, Outcome::NotAppended));
