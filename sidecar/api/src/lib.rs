@@ -17,6 +17,7 @@ mod http;
 pub mod listen;
 mod log_id;
 pub mod loopback;
+pub mod maintenance;
 pub mod member;
 mod metric_labels;
 mod new_entries;

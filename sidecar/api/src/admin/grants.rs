@@ -1,19 +1,12 @@
-//! What grants hold in the log: the admin requests that list and release it, and the limits of retention holds.
+//! What grants hold in the log: the admin requests that list and release it.
 
 use crate::failure::{self, Result, ensure_active};
-use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use synod_log::value::{GrantOperation, Operation};
 use synod_member::replica::shared::Shared;
 use synod_paxos::Consistency;
 use synod_proto::admin::v1::{GrantUsage, ReleaseGrantRequest};
 use tokio::time::Instant;
-
-/// Pause between two rounds of [`monitor`].
-const INTERVAL: Duration = Duration::from_secs(1);
-/// Timeout of its proposal.
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The grants of the access file and those that hold anything, as far as this member has applied the log.
 pub(crate) async fn usage(shared: &Shared) -> Result<Vec<GrantUsage>> {
@@ -78,31 +71,4 @@ pub(crate) async fn release(
     let operation = Operation::Grants(GrantOperation::Release(Arc::new(name)));
     shared.handle().propose_and_wait(operation, Some(deadline)).await?;
     Ok(Some(held))
-}
-
-/// Reports the backlog of jobs to the disk's admission control, and at the leader copies the limits of retention holds from
-/// the access file to the log. Runs until it is aborted.
-pub(crate) async fn monitor(shared: Arc<Shared>) {
-    loop {
-        tokio::time::sleep(INTERVAL).await;
-        let handle = shared.handle();
-        let state = handle.inspect(|system| (system.backlog_bytes(), system.hold_limits().all())).await;
-        let (backlog, in_force) = state.ok().flatten().unwrap_or_default();
-        shared.space().note_backlog(backlog);
-        if !handle.summary().leads {
-            continue;
-        }
-        let grants = shared.access().grants().into_iter();
-        let wanted: BTreeMap<_, _> = grants
-            .filter_map(|(name, grant)| Some((Arc::new(name), grant.quota.retention_hold()?)))
-            .collect();
-        if wanted != in_force {
-            let operation = Operation::Grants(GrantOperation::SetHoldLimits(wanted));
-            if let Err(error) =
-                handle.propose_and_wait(operation, Some(Instant::now() + handle.extend(TIMEOUT))).await
-            {
-                tracing::debug!(%error, "the limits of retention holds were not changed");
-            }
-        }
-    }
 }

@@ -10,7 +10,7 @@ mod queues;
 mod tag_index;
 
 use super::convert;
-use super::service::queues::QueueStats;
+use super::maintenance::QueueStats;
 use crate::failure;
 use crate::service::machines::describe_all;
 use axum::Router;

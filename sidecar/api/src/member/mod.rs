@@ -372,11 +372,12 @@ impl Member {
             member.stop().await;
             return Err(error);
         }
-        let monitor = crate::service::queues::monitor(services.clients.clone(), health.queue_stats.clone());
-        member.start_background_tasks(&context, services, metrics.clone());
-        member.tasks.push(spawn(monitor.in_current_span()));
-        member.tasks.push(spawn(crate::service::follow_up::run(member.shared.clone()).in_current_span()));
-        member.tasks.push(spawn(crate::admin::grants::monitor(member.shared.clone()).in_current_span()));
+        member.tasks.extend(crate::maintenance::start(
+            &services.clients,
+            &context,
+            health.queue_stats.clone(),
+        ));
+        member.start_background_tasks(&context, services.checkpoints, metrics.clone());
         health.mark_started(&context, &metrics, member.backup.clone());
         Ok(member)
     }
@@ -427,7 +428,6 @@ impl Member {
         let (reporter, health) = tonic_health::server::health_reporter();
         self.tasks
             .push(spawn(standard_services::report_health(reporter, self.shared.clone()).in_current_span()));
-        self.tasks.push(spawn(service.clone().run_schedules().in_current_span()));
         let applications = crate::grpc::routes(service, requests).add_service(health);
         let applications = applications.add_service(ExportService::server(checkpoints.clone()));
         // No check by user id: only the sidecar's own user can open the file.
@@ -468,10 +468,7 @@ impl Member {
         Ok(())
     }
 
-    fn start_background_tasks(&mut self, context: &Context, services: Services, metrics: Arc<Metrics>) {
-        let Services { checkpoints, clients, .. } = services;
-        self.tasks.push(spawn(clients.clone().coordinate_machines(context.clone()).in_current_span()));
-        self.tasks.push(spawn(clients.finish_widenings().in_current_span()));
+    fn start_background_tasks(&mut self, context: &Context, checkpoints: Checkpoints, metrics: Arc<Metrics>) {
         let worker = CheckpointWorker::new(checkpoints.clone());
         self.tasks.push(spawn(worker.run().in_current_span()));
         self.tasks.push(spawn(indexer::run(self.shared.clone()).in_current_span()));

@@ -3,21 +3,20 @@
 //! Each request is a method of [`Service`] that takes a [`RequestContext`] and the request's message. Limits, admission
 //! control and errors are decided here, so they are the same over gRPC and HTTP.
 
-mod admission;
+pub(crate) mod admission;
 pub(crate) mod appends;
 mod audit;
 pub(crate) mod checkpoints;
 pub(crate) mod cluster;
 mod consumers;
 pub(crate) mod declarations;
-pub(crate) mod follow_up;
 mod leader_loss;
 mod locks;
 pub(crate) mod machines;
 mod permits;
 pub(crate) mod queues;
 pub(crate) mod read;
-mod schedules;
+pub(crate) mod schedules;
 pub(crate) mod scope;
 mod session_quota;
 pub(crate) mod tables;

@@ -1,6 +1,6 @@
 //! Admission control: every write of a client passes here before it is proposed (docs: design/storage.md, "A full disk").
 
-pub(super) mod reserve;
+pub(crate) mod reserve;
 
 use super::read::consistency;
 use super::{RequestContext, Service};
@@ -128,7 +128,7 @@ impl Service {
     }
 
     /// Waits until an append may be proposed.
-    pub(super) async fn admit_append(
+    pub(crate) async fn admit_append(
         &self,
         context: &RequestContext,
         handle: &Handle,
@@ -172,7 +172,7 @@ impl Service {
     }
 
     /// Rejects an operation unless it is exempt, and its owner's budget of the reserve covers it.
-    pub(super) fn admit_on_full_disk(
+    pub(crate) fn admit_on_full_disk(
         &self,
         why: DiskFull,
         owner: Owner,

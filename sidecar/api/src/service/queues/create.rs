@@ -8,18 +8,13 @@ use super::{config, unknown_queue};
 use crate::convert;
 use crate::failure::{self, Result};
 use crate::service::{RequestContext, Service};
-use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::time::Duration;
 use synod_log::history::Range;
 use synod_log::query::Query;
 use synod_log::queues::{FinishedJobs, QueryVersion, QueueAction, QueueConfig, QueueReply};
-use synod_log::{ApplyError, Index, Settings, SystemState, limits};
+use synod_log::{ApplyError, Index, Settings, limits};
 use synod_proto::v1::{self, CreateQueueRequest, CreateQueueResponse, Reason, Resource};
 use tokio::time::Instant;
 
-/// How often the leader looks for unfinished widenings.
-const INTERVAL: Duration = Duration::from_secs(1);
 /// The queries that a widening needs besides those of its result: for a page of the backfill, and for the end of the log.
 const TRANSIENT_QUERIES: usize = 2;
 
@@ -281,7 +276,7 @@ impl Service {
     }
 
     /// Continues a queue's widening as far as its free records allow. Any member may do so at any time.
-    async fn widen(&self, context: &RequestContext, name: &str) -> Result<()> {
+    pub(crate) async fn widen(&self, context: &RequestContext, name: &str) -> Result<()> {
         let read =
             || async { self.current_queue(name, context.deadline).await?.ok_or_else(|| unknown_queue(name)) };
         loop {
@@ -307,33 +302,6 @@ impl Service {
                 return Ok(());
             }
             self.try_update(context, &state, config, None, None).await?;
-        }
-    }
-
-    /// Finishes, at the leader, the widenings whose requests were interrupted or ran out of records. Runs until it is aborted.
-    pub(crate) async fn finish_widenings(self: Arc<Self>) {
-        let unfinished = |system: &SystemState| {
-            let queues = system.queues().all().iter().filter(|(_, queue)| queue.config.widening.is_some());
-            Vec::from_iter(queues.map(|(name, _)| name.clone()))
-        };
-        let mut warned = BTreeSet::new();
-        loop {
-            tokio::time::sleep(INTERVAL).await;
-            if !self.shared.handle().summary().leads {
-                continue;
-            }
-            let names = self.shared.handle().inspect(unfinished).await.ok().flatten().unwrap_or_default();
-            warned.retain(|name| names.contains(name));
-            for name in names {
-                let context = RequestContext::new(&tonic::Extensions::default(), None);
-                let Err(failure) = self.widen(&context, &name).await else { continue };
-                // Other failures pass without anybody's help.
-                if failure.reason() == Reason::Invalid && warned.insert(name.clone()) {
-                    tracing::warn!(queue = name, error = failure.message, "the jobs of an added type wait");
-                } else {
-                    tracing::debug!(queue = name, error = failure.message, "the query was not widened");
-                }
-            }
         }
     }
 }

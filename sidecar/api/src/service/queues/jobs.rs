@@ -23,7 +23,7 @@ use tokio::time::Instant;
 pub(super) const PAGE_BYTES: usize = 1 << 20;
 
 /// Runs lookups in the postings of the entries up to an applied index. A stalled tag index is an error at once.
-pub(super) async fn look_up<T: Send + 'static>(
+pub(crate) async fn look_up<T: Send + 'static>(
     handle: &Handle,
     through: Index,
     deadline: Instant,
@@ -50,7 +50,7 @@ enum Purpose {
 
 /// Reads for a queue in one applied state.
 #[derive(Clone, Copy)]
-pub(super) struct JobReader<'a> {
+pub(crate) struct JobReader<'a> {
     pub(super) handle: &'a Handle,
     pub(super) queue: &'a QueueProgress,
     /// Searches find these too, but [`JobReader::read`] does not return them.
@@ -65,7 +65,7 @@ impl<'a> JobReader<'a> {
     }
 
     /// Runs a search of the resolver, for at most `limit` candidates.
-    pub(super) async fn page(self, search: JobSearch, limit: usize) -> Result<JobPage> {
+    pub(crate) async fn page(self, search: JobSearch, limit: usize) -> Result<JobPage> {
         self.handle.applied(self.queue.end.index, self.deadline).await?;
         if let Some(timers) = search.timers(self.candidates()) {
             return self.timer_page(timers, limit).await;

@@ -1,27 +1,24 @@
 //! Work queues: the entries that match a query, leased to competing workers (docs: design/queues.md, "Work queues").
 
 mod backfill;
-mod catch_up;
 mod claim;
 pub(super) mod config;
 mod control;
 mod count;
 mod create;
-mod deaths;
+pub(crate) mod deaths;
 mod declarations;
 mod error_text;
-mod jobs;
+pub(crate) mod jobs;
 mod listing;
-mod monitor;
 mod outcome;
 mod priorities;
 mod start;
-mod status;
+pub(crate) mod status;
 mod strays;
 mod targets;
 
 pub(super) use claim::Dispatchers;
-pub(crate) use monitor::{QueueStats, monitor};
 
 use super::read::consistency;
 use super::{RequestContext, Service};
@@ -42,7 +39,7 @@ use synod_proto::v1::*;
 use tokio::time::Instant;
 
 /// The follow-up of deletions that is due, with each queue narrowed to its grant: a tenant must not count the jobs of others.
-pub(super) async fn deletion_scan(shared: &Shared, handle: &Handle) -> Result<Option<DeletionScan>> {
+pub(crate) async fn deletion_scan(shared: &Shared, handle: &Handle) -> Result<Option<DeletionScan>> {
     let read = handle.inspect(|system| {
         let states = system.queues().all().iter().map(|(name, queue)| QueueState::new(name, queue, system));
         Some((DeletionScan::new(system)?, Vec::from_iter(states)))
@@ -54,7 +51,7 @@ pub(super) async fn deletion_scan(shared: &Shared, handle: &Handle) -> Result<Op
 }
 
 /// The entry as a job of the queue, if it is one. An entry that all of the queue's cursors have passed is not read.
-pub(super) async fn find_unreached_job(
+pub(crate) async fn find_unreached_job(
     shared: &Shared,
     name: &str,
     index: Index,
@@ -73,7 +70,7 @@ fn unknown_queue(name: &str) -> failure::Error {
     failure::Error::new(failure::rejection(&ApplyError::NoSuchQueue { name: name.to_owned() }.into()))
 }
 
-pub(super) fn operation(name: &str, action: QueueAction) -> Operation {
+pub(crate) fn operation(name: &str, action: QueueAction) -> Operation {
     Operation::Queue(Box::new(QueueOperation { name: name.to_owned(), action }))
 }
 

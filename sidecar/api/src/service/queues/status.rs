@@ -23,11 +23,11 @@ use tokio::time::Instant;
 
 /// A queue in the applied state, without its tables.
 #[derive(Clone, Debug)]
-pub(super) struct QueueState {
-    pub(super) name: String,
+pub(crate) struct QueueState {
+    pub(crate) name: String,
     pub(super) config: QueueConfig,
     /// Its filter is narrowed to the categories of the owner.
-    pub(super) progress: QueueProgress,
+    pub(crate) progress: QueueProgress,
     /// The filter as the log has it.
     pub(super) declared: Arc<JobFilter>,
     strays: Option<Arc<Strays>>,
@@ -37,7 +37,7 @@ pub(super) struct QueueState {
     /// Whether its grant does not say which entries are its jobs. It must then neither take nor skip any.
     pub(super) is_suspended: bool,
     /// The first index of the log, if the queue needs earlier entries.
-    pub(super) compacted: Option<Index>,
+    pub(crate) compacted: Option<Index>,
     /// Whether the cause is a lost history file.
     has_lost_jobs: bool,
     tracked: u64,
@@ -53,8 +53,8 @@ pub(super) struct QueueState {
     acknowledged: u64,
     oldest: Option<Index>,
     cancelled: u64,
-    pub(super) is_paused: bool,
-    pub(super) revision: u64,
+    pub(crate) is_paused: bool,
+    pub(crate) revision: u64,
     /// See [`Queue::undeclared_jobs`].
     undeclared: Option<(Index, usize)>,
     /// The log's format level.
@@ -77,7 +77,7 @@ fn depends_on_grant(filter: &JobFilter) -> bool {
 }
 
 impl QueueState {
-    pub(super) fn new(name: &str, queue: &Queue, system: &SystemState) -> QueueState {
+    pub(crate) fn new(name: &str, queue: &Queue, system: &SystemState) -> QueueState {
         let (jobs, progress) = (&queue.jobs, QueueProgress::new(queue, system));
         let tracked =
             (jobs.records().len() - jobs.cancelled() + queue.expedited.len()) as u64 + jobs.blocked();
@@ -119,7 +119,7 @@ impl QueueState {
     /// Narrows the queue to the categories that its grant has now (docs: design/queues.md, "Queues and grants"). The
     /// grant is read after the state, so an entry that was appended after a change of the grant is never judged by the
     /// former categories.
-    pub(super) fn within_grant(mut self, shared: &Shared) -> QueueState {
+    pub(crate) fn within_grant(mut self, shared: &Shared) -> QueueState {
         let Some(owner) = &self.owner else { return self };
         let Some((grant, modified)) = shared.access().grant_named(owner) else {
             self.is_suspended = self.config.needs_grant;
@@ -162,12 +162,12 @@ impl QueueState {
     }
 
     /// Whether this member may move the queue's cursor.
-    pub(super) fn may_scan(&self) -> bool {
+    pub(crate) fn may_scan(&self) -> bool {
         self.compacted.is_none() && !self.is_suspended && self.grant_freshness() == GrantFreshness::Current
     }
 
     /// The action that records this member's version of the grant, if that is newer than the queue's.
-    pub(super) fn grant_update(&self) -> Option<QueueAction> {
+    pub(crate) fn grant_update(&self) -> Option<QueueAction> {
         if self.grant_freshness() != GrantFreshness::Newer {
             return None;
         }
@@ -226,7 +226,7 @@ impl QueueState {
         Ok(handle.inspect(read).await?.flatten().map(|state| state.within_grant(shared)))
     }
 
-    pub(super) async fn read_all(shared: &Shared, handle: &Handle) -> Result<Vec<QueueState>> {
+    pub(crate) async fn read_all(shared: &Shared, handle: &Handle) -> Result<Vec<QueueState>> {
         let read = |system: &SystemState| {
             system.queues().all().iter().map(|(name, queue)| QueueState::new(name, queue, system)).collect()
         };
@@ -234,7 +234,7 @@ impl QueueState {
         Ok(states.into_iter().map(|state| state.within_grant(shared)).collect())
     }
 
-    pub(super) async fn describe(&self, shared: &Shared, deadline: Instant) -> Result<v1::Queue> {
+    pub(crate) async fn describe(&self, shared: &Shared, deadline: Instant) -> Result<v1::Queue> {
         let handle = shared.handle();
         handle.applied(self.progress.end.index, deadline).await?;
         let Untracked { due, scheduled } = match self.is_suspended {
@@ -321,7 +321,7 @@ impl QueueState {
         })
     }
 
-    pub(super) fn reader<'a>(&'a self, handle: &'a Handle, deadline: Instant) -> JobReader<'a> {
+    pub(crate) fn reader<'a>(&'a self, handle: &'a Handle, deadline: Instant) -> JobReader<'a> {
         JobReader { handle, queue: &self.progress, strays: self.strays.as_deref(), deadline }
     }
 

@@ -16,14 +16,14 @@ const HORIZON_YEARS: i16 = 8;
 const SECOND: SignedDuration = SignedDuration::from_secs(1);
 const MICROS: u64 = 1_000_000;
 
-pub(super) struct CronCalendar {
+pub(crate) struct CronCalendar {
     cron: Cron,
     zone: TimeZone,
     is_interval: bool,
 }
 
 impl CronCalendar {
-    pub(super) fn parse(cron: &str, time_zone: &str) -> Result<CronCalendar> {
+    pub(crate) fn parse(cron: &str, time_zone: &str) -> Result<CronCalendar> {
         if cron.len() > limits::CRON_BYTES || !cron.bytes().all(|byte| matches!(byte, b' '..=b'~' | b'\t')) {
             return Err(failure::invalid("`cron` is one line of at most 255 ASCII characters"));
         }

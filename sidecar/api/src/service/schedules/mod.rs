@@ -1,7 +1,7 @@
 //! Schedules: entries that the leader appends by a cron expression (docs: design/state.md, "Schedules").
 
-mod calendar;
-mod ticker;
+pub(crate) mod calendar;
+pub(crate) mod reset;
 
 use super::read::consistency;
 use super::{RequestContext, Service};

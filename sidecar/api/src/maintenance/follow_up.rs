@@ -1,8 +1,8 @@
 //! The leader's follow-up work: it raises floors, ends expired streams, and follows deletions with cancellations and redaction
 //! markers (docs: design/retention.md, "Follow-up work"). The decisions are in `synod-log`; these are the loops around them.
 
-use super::queues;
 use crate::failure::{self, Result};
+use crate::service::queues;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_log::retention::ExpiryScan;
@@ -29,7 +29,7 @@ const MAX_STEP: usize = 1_000;
 const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Runs until it is aborted.
-pub(crate) async fn run(shared: Arc<Shared>) {
+pub(super) async fn run(shared: Arc<Shared>) {
     tokio::join!(Worker::new(&shared).expire(), Worker::new(&shared).follow_deletions());
 }
 

@@ -1,11 +1,8 @@
 //! What the leader does for queues without a request: it keeps them from holding back retention, finds the next timer, and
 //! samples their metrics. Every member also records a change of their grants.
 
-use super::jobs::look_up;
-use super::status::QueueState;
-use super::{catch_up, deaths, operation};
 use crate::failure::{Result, ensure_active, ensure_writable};
-use crate::service::Service;
+use crate::service::queues::{jobs::look_up, operation, status::QueueState};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,17 +24,11 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const LARGE_COUNT: u64 = 100_000;
 
 /// The queues as the leader saw them last; empty at other members.
-pub(crate) type QueueStats = Arc<Mutex<Vec<v1::Queue>>>;
+pub type QueueStats = Arc<Mutex<Vec<v1::Queue>>>;
 
 /// Runs until it is aborted.
-pub(crate) async fn monitor(service: Arc<Service>, stats: QueueStats) {
-    let shared = &service.shared;
-    tokio::join!(
-        follow_grants(shared),
-        catch_up::run(shared),
-        deaths::report_all(&service),
-        maintain_queues(shared.clone(), stats)
-    );
+pub(super) async fn run(shared: Arc<Shared>, stats: QueueStats) {
+    tokio::join!(follow_grants(&shared), maintain_queues(shared.clone(), stats));
 }
 
 /// Records a changed grant even if no worker uses this member, so that members with the former file stop skipping its jobs.

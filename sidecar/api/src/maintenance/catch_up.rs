@@ -3,10 +3,11 @@
 //! A claim passes about a thousand blocked jobs. Behind a million jobs of one tenant, another tenant's first job would therefore
 //! wait for a thousand claims, however long those jobs take.
 
-use super::operation;
-use super::status::QueueState;
 use crate::failure::{Result, ensure_writable};
+use crate::service::queues::operation;
+use crate::service::queues::status::QueueState;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use synod_log::queues::{ClaimStep, Lookahead, QueueAction};
 use synod_member::replica::driver::Handle;
@@ -19,7 +20,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until it is aborted. In each round, every queue that is behind takes one step.
-pub(super) async fn run(shared: &Shared) {
+pub(super) async fn run(shared: Arc<Shared>) {
+    let shared = shared.as_ref();
     // By revision, since a change of the queue or of its grant changes which entries are jobs.
     let mut lookaheads = BTreeMap::<u64, Lookahead>::new();
     loop {
