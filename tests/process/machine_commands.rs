@@ -126,7 +126,7 @@ async fn list_shows_why_a_release_has_stopped_and_update_accepts_it() {
     }
 
     // The operator gets the same list from the admin service.
-    let socket = member.data_dir.join(synod_api::member::ADMIN_SOCKET);
+    let socket = member.data_dir.join(synod_server::ADMIN_SOCKET);
     let mut admin = AdminClient::new(synod_client::wire::channel(&socket).unwrap());
     let listed = admin.list_machines(ListMachinesRequest::default()).await.unwrap().into_inner();
     let stopped = listed.machines[0].replicas.iter().find(|replica| replica.state() == ReplicaState::Stopped);

@@ -8,10 +8,10 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
-use synod_api::member::{Config, Member};
 use synod_log::Genesis;
 use synod_member::transport::PeerSource;
 use synod_paxos::{AdminCommand, ClusterId};
+use synod_server::{Config, Member};
 use tokio::time::Instant;
 
 async fn member(dir: &std::path::Path) -> (Member, PathBuf) {

@@ -20,7 +20,7 @@ const OTHER_METHOD: &str = "other";
 ///
 /// The failures of appends are exported from the start. A counter that first appears with a value has no rate,
 /// and the first failures are those that matter.
-pub(crate) fn observer(requests: &RequestMetrics) -> RequestObserver {
+pub fn observer(requests: &RequestMetrics) -> RequestObserver {
     for method in ["Log.Append", STREAMED_APPEND, "POST /v1/entries"] {
         for reason in [Reason::NoLeader, Reason::OutcomeUnknown, Reason::Deadline, Reason::Backpressure] {
             let _ = requests.completed.get_or_create(&[("method", method), ("reason", reason.word())]);

@@ -10,13 +10,13 @@ use std::io::ErrorKind;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use synod_api::member::ADMIN_SOCKET;
 use synod_client::wire::channel;
 use synod_client::{Client, Consistency, Endpoint, Reason};
 use synod_log::types::{ClusterId, Digest, MemberId, ParseError};
 use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::admin::v1::backup_client::BackupClient;
 use synod_proto::admin::v1::local_client::LocalClient;
+use synod_server::ADMIN_SOCKET;
 use tonic::Status;
 use tonic::transport::Channel;
 

@@ -11,7 +11,6 @@ use rustix::process::{Signal, getppid};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
-use synod_api::member::{ClientPort, Config, Member, MemoryBudget, StartError};
 use synod_api::{dev_clock, listen};
 use synod_log::Settings;
 use synod_member::maintenance::backup::ConfigSource;
@@ -20,6 +19,7 @@ use synod_member::space;
 use synod_member::transport::PeerSource;
 use synod_net::spans;
 use synod_net::tls::TlsError;
+use synod_server::{ClientPort, Config, Member, MemoryBudget, StartError};
 
 /// How long a new pod waits for its certificate: the kubelet's view of a Secret may lag behind.
 const CERTIFICATE_TIMEOUT: u32 = 120;

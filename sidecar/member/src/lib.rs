@@ -1,6 +1,6 @@
 //! One member of a cluster: the I/O around the consensus core (docs: design/architecture.md).
 //!
-//! The crate `synod-api` assembles the modules below. Each imports only those before it.
+//! The crate `synod-server` assembles the modules below. Each imports only those before it.
 //!
 //! | module | content |
 //! |---|---|

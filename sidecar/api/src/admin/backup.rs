@@ -161,19 +161,20 @@ fn restore_state(status: RestoreStatus) -> wire::RestoreState {
 
 /// The backup service of one member.
 #[derive(Clone)]
-pub(crate) struct BackupService {
+pub struct BackupService {
     backup: Backup,
     restorer: Restorer,
     inspector: Inspector,
 }
 
 impl BackupService {
-    pub(crate) fn new(backup: Backup, restorer: Restorer) -> BackupService {
+    /// The service of the member that `backup` belongs to.
+    pub fn new(backup: Backup, restorer: Restorer) -> BackupService {
         BackupService { backup, restorer, inspector: Inspector::default() }
     }
 
     /// The service behind the admin service's access check, for a router.
-    pub(crate) fn server(
+    pub fn server(
         &self,
         access: Access,
     ) -> InterceptedService<BackupServer<Audited<BackupService>>, AccessInterceptor> {
@@ -307,7 +308,7 @@ impl backup_server::Backup for BackupService {
 }
 
 /// The export service of one member.
-pub(crate) struct ExportService {
+pub struct ExportService {
     checkpoints: Checkpoints,
     permits: Arc<Semaphore>,
     /// One permit for each grant with a request, so that its stalled streams cannot hold all of the others.
@@ -316,7 +317,7 @@ pub(crate) struct ExportService {
 
 impl ExportService {
     /// The service, for a router.
-    pub(crate) fn server(checkpoints: Checkpoints) -> WithErrorDetails<ExportServer<ExportService>> {
+    pub fn server(checkpoints: Checkpoints) -> WithErrorDetails<ExportServer<ExportService>> {
         let shared = checkpoints.shared().clone();
         let service = ExportService {
             checkpoints,

@@ -4,7 +4,7 @@
 //! the admin port, which accepts only this cluster's operator. Every request passes the same check.
 
 mod audited;
-pub(crate) mod backup;
+pub mod backup;
 mod demotion;
 pub(crate) mod grants;
 mod lost_erasures;
@@ -75,15 +75,12 @@ pub enum Access {
 
 impl Access {
     /// The rule of the admin port of a member with these certificates.
-    pub(crate) fn for_port(tls: Option<&Tls>) -> Access {
+    pub fn for_port(tls: Option<&Tls>) -> Access {
         tls.map_or(Access::Listener, |tls| Access::Operator(Box::new(tls.clone())))
     }
 
     /// The admin service of a member that is waiting for disk space: it rejects every request with `DISK_FULL` and this message.
-    pub(crate) fn disk_full_service(
-        self,
-        why: String,
-    ) -> InterceptedService<Routes, impl Interceptor + Clone> {
+    pub fn disk_full_service(self, why: String) -> InterceptedService<Routes, impl Interceptor + Clone> {
         InterceptedService::new(Routes::default(), move |request: Request<()>| {
             self.check(&request)?;
             Err(Status::from(failure::rejected(Reason::DiskFull, &why)))
@@ -146,7 +143,7 @@ impl Interceptor for AccessInterceptor {
 
 impl AdminService {
     /// A service that passes renewals to the member's supervisor.
-    pub(crate) fn new(
+    pub fn new(
         peers: Context,
         renewals: mpsc::Sender<Renewal>,
         recovery: Recovery,

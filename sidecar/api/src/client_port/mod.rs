@@ -25,10 +25,10 @@ use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{HeaderMap, HeaderValue, header};
 use xxhash_rust::xxh3::xxh3_64;
 
-pub(crate) use revocation::enforce;
+pub use revocation::enforce;
 
 /// The gates of the client port's connections.
-pub(crate) fn gate_factory(shared: Arc<Shared>, zone: Option<String>) -> GateFactory {
+pub fn gate_factory(shared: Arc<Shared>, zone: Option<String>) -> GateFactory {
     Arc::new(move |caller| {
         Arc::new(ClientGate {
             shared: shared.clone(),

@@ -17,7 +17,7 @@ use synod_proto::v1::{Failure, Outcome, Reason};
 use tonic::service::Routes;
 
 /// The same routes for remote clients. `is_http` is unset for gRPC.
-pub(crate) fn enforce(routes: Routes, is_http: bool) -> Routes {
+pub fn enforce(routes: Routes, is_http: bool) -> Routes {
     Routes::from(routes.into_axum_router().layer(from_fn(move |request, next| run(request, next, is_http))))
 }
 

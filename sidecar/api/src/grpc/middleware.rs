@@ -46,7 +46,7 @@ pub(super) fn add_details(status: &Status) -> Option<Status> {
 
 /// A service whose transport errors are replaced by errors with a reason.
 #[derive(Clone, Debug)]
-pub(crate) struct WithErrorDetails<S> {
+pub struct WithErrorDetails<S> {
     service: S,
     /// Named in every response.
     log: LogHeader,
@@ -67,7 +67,7 @@ type ResponseResult = Result<http::Response<Body>, Infallible>;
 /// A response in progress. At the deadline the transport would end the request with CANCELLED and no
 /// message. This future responds first, since it is polled before the transport checks its own timer,
 /// which was also started later.
-pub(crate) struct ResponseFuture<F> {
+pub struct ResponseFuture<F> {
     /// `None` if the request was rejected before.
     inner: Option<Pin<Box<F>>>,
     rejected: Option<Failure>,

@@ -6,14 +6,14 @@ mod deadline;
 pub(crate) mod direct;
 mod middleware;
 mod read_stream;
-pub(crate) mod standard_services;
+pub mod standard_services;
 mod unbuffered;
 
 use super::log_id;
 use super::service::read::pages::Page;
 use super::service::{RequestContext, Service};
 use bytes::Bytes;
-pub(crate) use middleware::WithErrorDetails;
+pub use middleware::WithErrorDetails;
 use std::sync::Arc;
 use synod_net::connections::{PagePermitExtension, RequestMetrics};
 use synod_proto::v1::checkpoints_server::{Checkpoints, CheckpointsServer};
@@ -54,7 +54,7 @@ struct Adapter {
 }
 
 /// The routes of `synod.v1`, and of the reflection service.
-pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes {
+pub fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes {
     let adapter = Adapter { service: service.clone(), metrics: metrics.clone() };
     let log = LogServer::new(adapter.clone()).max_decoding_message_size(MAX_LOG_MESSAGE_BYTES);
     let checkpoints =

@@ -44,7 +44,7 @@ async fn set_status(reporter: &HealthReporter, status: ServingStatus) {
 
 /// Keeps the health service up to date: a member that is not active in its cluster is not serving. Ends
 /// when the process stops.
-pub(crate) async fn report_health(reporter: HealthReporter, shared: Arc<Shared>) {
+pub async fn report_health(reporter: HealthReporter, shared: Arc<Shared>) {
     let mut identity = shared.identity();
     loop {
         identity.mark_unchanged();

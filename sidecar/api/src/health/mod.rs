@@ -55,7 +55,8 @@ pub struct Health {
     running: Arc<OnceLock<Running>>,
     /// What the member waits for before it opens its disk.
     wait_reason: Arc<Mutex<Option<String>>>,
-    pub(crate) queue_stats: QueueStats,
+    /// The queues as the leader's loop sampled them last.
+    pub queue_stats: QueueStats,
 }
 
 #[derive(Debug)]
@@ -71,12 +72,12 @@ struct Running {
 
 impl Health {
     /// Records why the disk cannot be opened yet; `None` when it is tried again.
-    pub(crate) fn set_wait_reason(&self, why: Option<String>) {
+    pub fn set_wait_reason(&self, why: Option<String>) {
         *self.wait_reason.lock() = why;
     }
 
     /// Records that the disk is recovered and the socket is open.
-    pub(crate) fn mark_started(&self, context: &Context, metrics: &Metrics, backup: Backup) {
+    pub fn mark_started(&self, context: &Context, metrics: &Metrics, backup: Backup) {
         let Context { shared, tls, outbox, .. } = context.clone();
         // This happens once; a second call has no effect.
         let live_registry = live_metrics(metrics);

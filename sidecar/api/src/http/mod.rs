@@ -41,7 +41,7 @@ pub(crate) use routes::route_name;
 type ApiResult = Result<Response<Body>, Problem>;
 
 /// The interface that a member serves besides gRPC.
-pub(crate) fn http_api(service: &Arc<Service>) -> HttpApi {
+pub fn http_api(service: &Arc<Service>) -> HttpApi {
     let router = Router::new().fallback(serve).with_state(service.clone());
     HttpApi { routes: Routes::from(router), problem: rejection_response, is_streaming }
 }

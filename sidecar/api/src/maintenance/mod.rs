@@ -32,7 +32,7 @@ use tokio::task::JoinHandle;
 use tracing::Instrument;
 
 /// Starts every loop, and the coordinator of this member's replicas. They run until they are aborted.
-pub(crate) fn start(service: &Arc<Service>, context: &Context, stats: QueueStats) -> Vec<JoinHandle<()>> {
+pub fn start(service: &Arc<Service>, context: &Context, stats: QueueStats) -> Vec<JoinHandle<()>> {
     let shared = &service.shared;
     let loops = [
         follow_up::run(shared.clone()).boxed(),

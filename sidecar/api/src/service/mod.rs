@@ -114,7 +114,7 @@ impl RequestContext {
 }
 
 /// The client API of one member. All its listeners share it.
-pub(crate) struct Service {
+pub struct Service {
     pub(crate) shared: Arc<Shared>,
     pub(crate) checkpoints: Checkpoints,
     subscribers: Permits,
@@ -134,7 +134,7 @@ pub(crate) struct Service {
 
 impl Service {
     /// The service of the member that `checkpoints` belongs to.
-    pub(crate) fn new(checkpoints: Checkpoints, max_subscriptions: usize) -> Service {
+    pub fn new(checkpoints: Checkpoints, max_subscriptions: usize) -> Service {
         let subscriptions = checkpoints.metrics().grant_subscriptions.clone();
         Service {
             shared: checkpoints.shared().clone(),

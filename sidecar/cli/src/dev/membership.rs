@@ -9,12 +9,12 @@ use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use synod_api::member::ADMIN_SOCKET;
 use synod_client::Client;
 use synod_client::wire::{channel, error};
 use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::admin::v1::{ChangeRequest, JoinRequest, TransferLeaderRequest};
 use synod_proto::v1::{Configuration, HistoryRequest, MemberState, StatusRequest, StatusResponse};
+use synod_server::ADMIN_SOCKET;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::transport::Channel;
 

@@ -1,9 +1,12 @@
 //! Owns the core's task, and starts another core when the disk gets another log.
 
-use super::{Config, StartError, check_origin, identity, open_disk};
-use crate::admin::Renewal;
+use crate::config::Config;
+use crate::disk_opener::open_disk;
+use crate::error::StartError;
+use crate::origin::check_origin;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use synod_api::admin::Renewal;
 use synod_member::maintenance::replacement::LogReplacement;
 use synod_member::replica::driver::{Driver, Fatal};
 use synod_member::replica::shared::Shared;
@@ -118,7 +121,7 @@ impl Supervisor {
             tracing::warn!(%error, "the logs of former members cannot be removed");
         }
         let disk = open_disk(&config).await?;
-        let identity = identity(&self.config, &disk, self.peer_address);
+        let identity = self.config.identity(&disk, self.peer_address);
         let member = identity.member;
         // A new member is never a copy: this only records its namespace.
         check_origin(&config, &disk).await;

@@ -55,8 +55,8 @@ where
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
-    use super::super::consensus_thread::ConsensusThread;
     use super::*;
+    use crate::consensus_thread::ConsensusThread;
     use std::convert::Infallible;
     use std::thread;
     use tower::ServiceExt;

@@ -1,15 +1,18 @@
 //! Opens the disk at a start, and waits for space if it is full
 //! (docs: design/storage.md, "A full disk").
 
-use super::{Config, StartError, finish_recovery, open_disk, server};
-use crate::admin::Access;
-use crate::health::Health;
-use crate::listen;
+use crate::config::Config;
+use crate::error::StartError;
+use crate::grpc::server;
 use std::time::Duration;
+use synod_api::admin::Access;
+use synod_api::health::Health;
+use synod_api::listen;
 use synod_member::maintenance::space::check_space;
 use synod_member::space::{self, Space};
-use synod_member::storage::{Opened, StorageError, inodes};
+use synod_member::storage::{self, Opened, StorageError, inodes};
 use synod_net::connections::{Incoming, KnownPeers, Limits};
+use synod_net::runtime::blocking::run_blocking;
 use synod_net::tls::Tls;
 use tokio::time::Instant;
 
@@ -103,4 +106,18 @@ impl DiskOpener<'_> {
         }
         Ok(())
     }
+}
+
+pub(crate) async fn open_disk(config: &Config) -> Result<Opened, StorageError> {
+    let (dir, cluster) = (config.data_dir.clone(), config.cluster);
+    let options =
+        storage::Options { cache_bytes: config.memory_budget.database_pages(), ..Default::default() };
+    let opening = tokio::task::spawn_blocking(move || storage::open_member(&dir, cluster, options));
+    opening.await.map_err(|e| StorageError::Damaged { what: "the data directory", why: e.to_string() })?
+}
+
+/// Finishes a recovery that was decided when the last process ended.
+async fn finish_recovery(config: &Config) -> Result<(), StorageError> {
+    let dir = config.data_dir.clone();
+    run_blocking(move || storage::finish_replacement(&dir)).await
 }

@@ -4,9 +4,12 @@
 //! The file has one line: member id, namespace, checksum. It applies to that member only, so a recovery or a reset of the
 //! volume, which gives it a new id, voids the record without a second write.
 
+use crate::config::Config;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
+use synod_member::storage::Opened;
+use synod_net::runtime::blocking::run_blocking;
 use synod_paxos::MemberId;
 use synod_paxos::status::MemberState;
 use xxhash_rust::xxh3::xxh3_64;
@@ -37,7 +40,7 @@ fn write(dir: &Path, member: MemberId, namespace: &str) -> io::Result<()> {
 
 /// Compares the record with the `namespace` in which the member runs, and writes it if there is none. Returns why the member
 /// must halt, if its volume has a log from another namespace. Blocks.
-pub(super) fn check(dir: &Path, namespace: &str, member: MemberId, has_log: bool) -> Option<String> {
+fn check(dir: &Path, namespace: &str, member: MemberId, has_log: bool) -> Option<String> {
     if namespace.is_empty() {
         return None;
     }
@@ -56,6 +59,15 @@ pub(super) fn check(dir: &Path, namespace: &str, member: MemberId, has_log: bool
             None
         }
     }
+}
+
+/// Why the member must halt, if its volume was restored from another namespace.
+pub(crate) async fn check_origin(config: &Config, disk: &Opened) -> Option<String> {
+    let (dir, namespace) = (config.data_dir.clone(), config.namespace.clone());
+    let (member, has_log) = (disk.state.member, disk.state.genesis.is_some());
+    let why = run_blocking(move || check(&dir, &namespace, member, has_log)).await?;
+    tracing::warn!("{why}");
+    Some(why)
 }
 
 #[cfg(test)]

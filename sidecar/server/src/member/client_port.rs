@@ -1,29 +1,18 @@
 //! Opens the port for remote clients.
 
-use super::{Member, Services, StartError};
-use crate::client_port::{enforce, gate_factory};
-use crate::failure;
-use crate::listen;
-use crate::metric_labels::observer;
-use std::net::SocketAddr;
-use std::path::PathBuf;
+use super::{Member, Services};
+use crate::config::ClientPort;
+use crate::error::StartError;
+use synod_api::client_port::{enforce, gate_factory};
+use synod_api::failure;
+use synod_api::listen;
+use synod_api::metric_labels::observer;
 use synod_net::access::AccessSource;
 use synod_net::connections::{self, Budgets, HttpApi, Incoming, ServeOptions};
 use synod_net::runtime::task::spawn;
 use synod_net::tls::Tls;
 use tonic::service::Routes;
 use tracing::Instrument;
-
-/// Settings of the port for remote clients. It uses TLS if the member has certificates.
-#[derive(Clone, Debug)]
-pub struct ClientPort {
-    /// The listen address.
-    pub address: SocketAddr,
-    /// The file with issuers and grants; `None`: every client has all permissions, without a token.
-    pub access_file: Option<PathBuf>,
-    /// The member's zone. Proxies in another one use it only if no member in theirs accepts them.
-    pub zone: Option<String>,
-}
 
 impl Member {
     /// Serves the client API, and nothing else, on the client port if there is one.
