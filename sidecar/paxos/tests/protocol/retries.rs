@@ -2,12 +2,12 @@
 
 use super::snapshots::{append_entries, lab_with_retention};
 use super::{append, payload_texts};
-use crate::common::lab::{Lab, ballot, inject};
+use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
 use synod_log::Reply;
 use synod_log::value::{Append, Operation};
 use synod_paxos::messages::{Forward, ForwardOutcome, ForwardReply};
 use synod_paxos::status::Role;
-use synod_paxos::{Input, Message, Output, Rejection, RequestId};
+use synod_paxos::{AdminCommand, Input, Message, Output, Rejection, RequestId};
 
 fn assert_appended(lab: &mut Lab, member: u64, request: u64) {
     let outcome = lab.response(member, request);
@@ -92,6 +92,44 @@ fn a_returned_command_waits_for_the_next_leader() {
     lab.run_heartbeat_intervals(3);
     assert_appended(&mut lab, 2, 1);
     assert_eq!(payload_texts(&mut lab, 2), ["returned"]);
+}
+
+/// Makes member 3 the leader, but leaves its Accepts undelivered, so that its LeaderStart is not chosen.
+fn lead_without_a_leader_start(lab: &mut Lab) {
+    lab.admin(1, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(3)) });
+    loop {
+        (1..=3).for_each(|n| lab.sync(n));
+        if !lab.deliver(|incoming| !matches!(incoming.message, Message::Accept(_) | Message::Forward(_))) {
+            break;
+        }
+    }
+    assert_eq!(lab.status(2).leader.map(|ballot| ballot.member), Some(m(3)));
+}
+
+#[test]
+fn a_returned_command_does_not_wait_for_the_leader_start() {
+    let mut lab = Lab::with_leader(3);
+    lab.input(2, append(1, None, "returned"));
+    lab.messages.clear();
+    reply_to_forward(&mut lab, ForwardOutcome::Returned);
+    lead_without_a_leader_start(&mut lab);
+    assert_eq!(lab.count_messages(|message| matches!(message, Message::Forward(_))), 1);
+    lab.settle();
+    assert_appended(&mut lab, 2, 1);
+    assert_eq!(payload_texts(&mut lab, 2), ["returned"]);
+}
+
+#[test]
+fn a_returned_command_does_not_overtake_an_unsettled_one() {
+    let mut lab = Lab::with_leader(3);
+    lab.input(2, append(2, None, "unsettled"));
+    lab.input(2, append(1, None, "returned"));
+    lab.messages.clear();
+    reply_to_forward(&mut lab, ForwardOutcome::Returned);
+    lead_without_a_leader_start(&mut lab);
+    assert_eq!(lab.count_messages(|message| matches!(message, Message::Forward(_))), 0);
+    lab.run_heartbeat_intervals(3);
+    assert_eq!(payload_texts(&mut lab, 2), ["unsettled", "returned"]);
 }
 
 #[test]

@@ -6,6 +6,7 @@
 //!     +--this member leads--> Waiting(ballot) --> Proposed(ballot) --applied--> answered
 //!
 //!   Forwarded, Returned or Proposed --the LeaderStart of a higher ballot is applied--> Queued
+//!   Returned --a higher ballot leads, and no other call is unsettled--> Queued
 //! ```
 //!
 //! A call is passed to one leadership at a time, and the leader takes each forwarded call of a peer once. So after a

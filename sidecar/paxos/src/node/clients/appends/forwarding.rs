@@ -150,7 +150,7 @@ impl Appends {
             }
             // A late rejection by an earlier leader says nothing about the attempt in progress.
             ForwardOutcome::Rejected(_) | ForwardOutcome::Returned if ballot != under => {}
-            // The group waits for the next LeaderStart. A reply has no sequence number, so if the group were forwarded under
+            // The group waits for the next leader. A reply has no sequence number, so if the group were forwarded under
             // this ballot again, a copy of this reply could be taken for the reply to that attempt.
             ForwardOutcome::Rejected(_) | ForwardOutcome::Returned
                 if is_returned || leader > Some(ballot) =>

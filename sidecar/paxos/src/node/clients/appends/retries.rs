@@ -17,9 +17,17 @@ impl Appends {
             return true;
         }
         inject!(Reforwarded, self.requeue(|stage| matches!(stage, Stage::Forwarded { .. })));
-        let has_unsettled = self.groups.values().any(|own| own.stage != Stage::Queued);
+        // A returned command is in no slot, so it needs no proof from the log. Waiting for the LeaderStart would add a round
+        // trip to every planned transfer of the leadership.
+        let is_returned = |stage| matches!(stage, Stage::Returned(under) if under < leader);
+        let has_unsettled =
+            self.groups.values().any(|own| own.stage != Stage::Queued && !is_returned(own.stage));
         inject!(RetryOvertaken, has_unsettled = false);
-        if has_unsettled || self.queued.is_empty() {
+        if has_unsettled {
+            return false;
+        }
+        self.requeue(is_returned);
+        if self.queued.is_empty() {
             return false;
         }
         self.dispatched_under = Some(leader);
@@ -51,7 +59,7 @@ impl Appends {
         for request in self.requests_in_stage(is_in_flight) {
             self.reject(shared, request, &Rejection::OutcomeUnknown);
         }
-        // Returned commands are in no slot, and the LeaderStart that they wait for may have been skipped.
+        // Returned commands are in no slot, and the LeaderStart that would release them may have been skipped.
         self.retry_earlier_ballots(shared, highest);
     }
 
