@@ -81,10 +81,6 @@ async fn attempt(
     desired: &Desired,
     observation: &mut Observation,
 ) -> Synchronization {
-    // Members of an unsupported version could misread the requests.
-    if desired.needs_migration() {
-        return Synchronization::Applied(Applied::default());
-    }
     let observed = &observation.observed;
     let view = View::new(desired, observed);
     let Some(((via, report), cluster)) =

@@ -27,11 +27,8 @@ pub(super) fn config_map(desired: &Desired, size: u32) -> Object {
     }
     if let Some(policy) = &desired.backup {
         let mut file = backup::backup_file(policy);
-        // A clone of the volumes has the same paths and names, but another PaxosCluster. The members of a log that
-        // awaits its migration would reject the field, and stop their backup.
-        if !desired.needs_migration() {
-            file["backup"]["owner"] = desired.name.uid.clone().into();
-        }
+        // A clone of the volumes has the same paths and names, but another PaxosCluster.
+        file["backup"]["owner"] = desired.name.uid.clone().into();
         if let Some(takeover) = desired.takeover {
             // Members read it before they serve, whereas the operator's request needs a leader.
             let [source, successor] = [takeover.source, takeover.successor].map(|id| id.to_string());

@@ -514,7 +514,7 @@ pub enum Reason {
     Rejected,
     /// An operator upgrade changes the pods, and other clusters are rolled first.
     UpgradePending,
-    /// The log is of version 0.3.0 or older, and keeps its pods until a user has moved its entries.
+    /// The volumes have a format that this version does not open. Nothing is changed until a user has migrated the log.
     MigrationRequired,
     /// Two operators are installed for this namespace.
     TwoOperators,

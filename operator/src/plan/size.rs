@@ -87,12 +87,9 @@ fn hibernate(view: &View<'_>) -> Decision {
     Decision::step(Step::Scale { from: view.size(), to: 0 }, kind, None)
 }
 
-/// A pinned backup is no reason to stay down: only running members can end it. A log that awaits its migration wakes with its old template.
+/// A pinned backup is no reason to stay down: only running members can end it.
 pub(super) fn has_errors(view: &View<'_>) -> bool {
-    view.desired
-        .errors
-        .iter()
-        .any(|error| !matches!(error.why, Invalid::BackupPinned { .. } | Invalid::MigrationRequired))
+    view.desired.errors.iter().any(|error| !matches!(error.why, Invalid::BackupPinned { .. }))
 }
 
 /// Whether a working backup lacks entries, and hibernation has just begun. The members also upload when they stop, but then

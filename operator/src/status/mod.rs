@@ -96,7 +96,6 @@ pub fn compose(
 fn combine_rejections(view: &View<'_>, rejections: &[Rejection]) -> Option<Rejection> {
     let errors = view.desired.errors.iter().map(|spec_error| {
         let reason = match spec_error.part {
-            Part::Template if view.desired.needs_migration() => Reason::MigrationRequired,
             Part::Template => Reason::InvalidTemplate,
             Part::Replicas
             | Part::Settings

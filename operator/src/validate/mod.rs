@@ -177,11 +177,6 @@ impl Desired {
         self.errors.iter().any(|f| f.part == part)
     }
 
-    /// Whether the log is of version 0.3.0 or older, and must stay at that version.
-    pub fn needs_migration(&self) -> bool {
-        self.errors.iter().any(|error| error.why == Invalid::MigrationRequired)
-    }
-
     /// Whether the pods contain containers of the user's.
     pub fn has_application(&self) -> bool {
         let spec = self.spec.template.as_ref().and_then(|t| t.get("spec")).and_then(Value::as_object);
@@ -267,12 +262,6 @@ pub enum Invalid {
         "spec.tls.mode Provided needs spec.tls.secretName; name the Secret that holds the certificates and keys"
     )]
     NoSecret,
-    /// The members of this version could not use the log's volumes.
-    #[error(
-        "this log is of version 0.3.0 or older, which cannot be upgraded: it keeps its pod template, retention, queues and \
-         schedules. Move its entries to a new log, as docs/guides/migrate.md describes"
-    )]
-    MigrationRequired,
 }
 
 /// Validates a PaxosCluster. `image` is the default image of the sidecar, `domain` the DNS domain. An error in one part of

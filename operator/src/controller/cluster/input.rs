@@ -19,7 +19,10 @@ use crate::observe::installation;
 use crate::observe::read;
 use crate::plan::changes::with_limits_in_force;
 use crate::status;
-use crate::validate::{Desired, Invalid, Part, SpecError, validate};
+use crate::validate::{Desired, validate};
+
+const MIGRATION_REQUIRED: &str = "the volumes of this log have a format that this version does not open, so the operator leaves \
+                                  its pods as they are and changes nothing. Migrate the log as docs/operate/upgrade.md describes";
 
 /// A valid PaxosCluster that this operator runs, and its objects.
 pub(crate) struct Input {
@@ -74,16 +77,15 @@ pub(crate) async fn load(
             Err(error) => return Err(report_read_error(ctx, &api, &cluster, error).await),
         },
     };
+    if cluster_objects.set.as_ref().is_some_and(|set| set.needs_migration) {
+        // A rolled member would refuse its volume, and a running one could misread the operator's requests.
+        return stop(Reason::MigrationRequired, MIGRATION_REQUIRED.to_owned()).await;
+    }
     let mut desired = Desired {
         is_cached: cached.is_some(),
         default_pull_secrets: ctx.settings.pull_secrets.clone(),
         ..cluster_objects.resolve(desired)
     };
-    if cluster_objects.set.as_ref().is_some_and(|set| set.needs_migration) {
-        // A rolled member would reject its volume. With an invalid template the StatefulSet keeps its old one, so the log can
-        // still be repaired, scaled, hibernated and woken (docs: design/compatibility.md, "Older versions").
-        desired.errors.push(SpecError { part: Part::Template, why: Invalid::MigrationRequired });
-    }
     adjustments::await_changed_claims(&mut desired, &cluster_objects);
     adjustments::limit_autoscaler(ctx, &mut desired, &cluster, &cluster_objects).await;
     adjustments::add_spare(&mut desired, &status_of(&cluster));
@@ -118,7 +120,7 @@ async fn fetch(
     }
 }
 
-/// Reports an unusable spec or restored objects in the status, and ends the reconcile.
+/// Reports an unusable spec, restored objects or an unknown format in the status, and ends the reconcile.
 async fn reject(
     ctx: &Context,
     api: &Api<PaxosCluster>,

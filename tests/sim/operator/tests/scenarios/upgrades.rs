@@ -109,24 +109,23 @@ fn second_installation_takes_over_only_when_the_first_is_gone() {
     assert_eq!((s.voters().len(), &s.status()["operator"]), (3, &json!(second)));
 }
 
-/// docs: design/compatibility.md, "Older versions". Version 0.2.0 wrote no data version.
 #[test]
-fn log_of_an_unsupported_version_keeps_its_template() {
-    for version in [None, Some("0.3")] {
+fn log_of_another_format_is_left_untouched() {
+    for version in [None, Some("0.3"), Some("2.0")] {
         let mut s = built_by_previous_version();
         s.server.edit(SET, &json!({ "metadata": { "annotations": { "synod.dev/data-version": version } } }));
         s.restart_operator();
-        let template = |s: &Scenario| s.object(SET)["spec"]["template"].clone();
-        let old = template(&s);
-        for replicas in [3, 0, 3, 5] {
+        let spec = |s: &Scenario| s.object(SET)["spec"].clone();
+        let old = spec(&s);
+        for replicas in [3, 0, 5] {
+            s.writes.clear();
             s.edit(json!({ "replicas": replicas }));
             s.run_for(120);
             assert_eq!(s.condition("Stalled"), ("True", "MigrationRequired"));
-            s.assert_message("Ready", "docs/guides/migrate.md");
-            assert_eq!(s.condition("Available").0 == "True", replicas > 0);
-            assert_eq!((template(&s), evictions(&s), s.pods().len()), (old.clone(), 0, replicas));
+            s.assert_message("Ready", "docs/operate/upgrade.md");
+            assert_eq!((spec(&s), evictions(&s), s.pods().len()), (old.clone(), 0, 3));
+            assert!(s.writes.iter().all(|write| write.ends_with("/status")), "{:?}", s.writes);
         }
-        assert_eq!(s.voters().len(), 5);
     }
 }
 
