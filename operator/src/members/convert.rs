@@ -3,6 +3,7 @@
 
 use synod_proto::admin::v1::{ChangeSettingsRequest, SetRetentionRequest, SetTieringRequest};
 use synod_proto::v1 as wire;
+use synod_types::Cause;
 use synod_types::retention::{Policy, PolicyError, RuleFields};
 
 use crate::crd::{HistoryStatus, RetentionStatus};
@@ -33,13 +34,14 @@ pub fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
         }
         n => return Err(MemberError::Malformed(format!("a cluster id of {n} bytes"))),
     };
+    let cause = cause(&response);
     let state = match response.state() {
         wire::MemberState::Uninitialized => MemberState::Uninitialized,
         wire::MemberState::Joining => MemberState::Joining,
         wire::MemberState::Recovering | wire::MemberState::Unspecified => MemberState::Recovering,
         wire::MemberState::Active => MemberState::Active,
         // Its volume may have the only copy of acknowledged entries, so only a user may have it replaced.
-        wire::MemberState::Quarantined if response.reason.contains(MemberState::DIVERGED) => {
+        wire::MemberState::Quarantined if cause == Cause::Diverged => {
             MemberState::Halted(response.reason.clone())
         }
         wire::MemberState::Quarantined => MemberState::Quarantined(response.reason.clone()),
@@ -66,6 +68,7 @@ pub fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
         removed: response.removed.iter().map(removed_member).collect(),
         ready: response.ready,
         reason: response.reason,
+        cause,
         version: response.version,
         disk_space: response.disk.as_ref().map(disk_space).unwrap_or_default(),
         free_bytes: response.disk.as_ref().map_or(0, |d| d.free_bytes),
@@ -84,6 +87,19 @@ pub fn report(response: wire::StatusResponse) -> Result<Report, MemberError> {
         history: history.tiering.as_ref().map(history_status).unwrap_or_default(),
         policy: history.policy.and_then(|policy| policy_from_proto(policy).ok()),
     })
+}
+
+fn cause(response: &wire::StatusResponse) -> Cause {
+    // During an upgrade from 0.5.0, a diverged member of that version must not be replaced either.
+    if response.cause.is_none() {
+        return Cause::of_reason(&response.reason);
+    }
+    match response.cause() {
+        wire::NotReadyCause::Other | wire::NotReadyCause::Unspecified => Cause::Other,
+        wire::NotReadyCause::Diverged => Cause::Diverged,
+        wire::NotReadyCause::RestoredCopy => Cause::RestoredCopy,
+        wire::NotReadyCause::Undecided => Cause::Undecided,
+    }
 }
 
 fn disk_space(disk: &wire::Disk) -> DiskSpace {
@@ -236,5 +252,26 @@ fn policy_to_proto(policy: &Policy) -> wire::RetentionPolicy {
         rules: rules.collect(),
         grace_period_ms: policy.grace_period.as_millis().try_into().ok(),
         purge_within_ms: policy.purge_within.as_millis().try_into().ok(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_cause_keeps_a_quarantined_member_from_being_replaced() {
+        let is_kept = |cause: Option<wire::NotReadyCause>, reason: &str| {
+            let response = wire::StatusResponse {
+                state: wire::MemberState::Quarantined.into(),
+                cause: cause.map(Into::into),
+                reason: reason.to_owned(),
+                ..wire::StatusResponse::default()
+            };
+            matches!(report(response).unwrap().state, MemberState::Halted(_))
+        };
+        assert!(is_kept(Some(wire::NotReadyCause::Diverged), "in other words"));
+        assert!(!is_kept(Some(wire::NotReadyCause::Other), MemberState::DIVERGED));
+        assert!(is_kept(None, MemberState::DIVERGED), "a member of 0.5.0 reports no cause");
     }
 }

@@ -3,6 +3,7 @@
 use std::error::Error as _;
 use std::time::Duration;
 
+use synod_proto::v1::{Failure, Reason};
 use thiserror::Error;
 
 /// Timeout for a status request. It is constant, because a member responds from memory, in one round trip.
@@ -26,6 +27,8 @@ pub enum MemberError {
         rpc: &'static str,
         /// The gRPC status.
         code: tonic::Code,
+        /// The member's reason, if the status has one.
+        reason: Option<Reason>,
         /// The member's message.
         message: String,
     },
@@ -53,7 +56,8 @@ pub(super) fn rpc_error(rpc: &'static str) -> impl Fn(tonic::Status) -> MemberEr
             Some(cause) => format_error_chain(cause),
             None => status.message().to_owned(),
         };
-        MemberError::Rejected { rpc, code: status.code(), message }
+        let reason = Failure::from_status(&status).map(|failure| failure.reason());
+        MemberError::Rejected { rpc, code: status.code(), reason, message }
     }
 }
 

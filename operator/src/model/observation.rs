@@ -312,7 +312,7 @@ pub struct ObservedPod {
     /// Why it cannot run; `None` if it can.
     pub failure: Option<PodFailure>,
     /// The newest warning Event, as `REASON: message`, while it is scheduled and has no address.
-    pub warning: Option<String>,
+    pub warning: Option<Warning>,
     /// Whether Kubernetes has marked it not ready because its kubelet stopped reporting.
     pub node_unreachable: bool,
     /// Its tolerations, including those that admission has added.
@@ -321,11 +321,28 @@ pub struct ObservedPod {
     pub obstacle: Option<Obstacle>,
 }
 
+/// A warning Event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Warning {
+    /// The cause in one word, such as `FailedMount`.
+    pub reason: String,
+    /// The text for people.
+    pub message: String,
+}
+
+impl std::fmt::Display for Warning {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.reason, self.message)
+    }
+}
+
 /// Why a pod cannot run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodFailure {
     /// The kind of problem.
     pub kind: FailureKind,
+    /// Whether the container that fails is the sidecar.
+    pub is_sidecar: bool,
     /// The message of the kubelet or the scheduler.
     pub message: String,
 }
@@ -439,6 +456,8 @@ pub struct Report {
     pub ready: bool,
     /// Why it is not ready, or quarantined.
     pub reason: String,
+    /// The same for decisions.
+    pub cause: synod_types::Cause,
     /// Version of the sidecar.
     pub version: String,
     /// The space on its disk.

@@ -133,6 +133,7 @@ fn pod_failure(pod: &Pod) -> Option<PodFailure> {
         let message = status.message.clone().or_else(|| status.reason.clone()).unwrap_or_default();
         return Some(PodFailure {
             kind: FailureKind::Failed,
+            is_sidecar: false,
             message: format!("the pod has failed: {message}"),
         });
     }
@@ -143,6 +144,7 @@ fn pod_failure(pod: &Pod) -> Option<PodFailure> {
         let message = condition.message.clone().unwrap_or_default();
         return Some(PodFailure {
             kind: FailureKind::Unschedulable,
+            is_sidecar: false,
             message: format!("the pod cannot be scheduled: {message}"),
         });
     }
@@ -152,12 +154,12 @@ fn pod_failure(pod: &Pod) -> Option<PodFailure> {
 }
 
 fn container_failure(container: &ContainerStatus) -> Option<PodFailure> {
-    let state = container.state.as_ref()?;
+    let (state, is_sidecar) = (container.state.as_ref()?, container.name == CONTAINER);
     // After its first failure a container is restarted at once, so only repeated failures count.
     let ended = state.terminated.as_ref().filter(|t| t.exit_code != 0 && container.restart_count > 0);
     if let Some(ended) = ended {
         let message = format!("container {} ended with exit code {}", container.name, ended.exit_code);
-        return Some(PodFailure { kind: FailureKind::Crash, message });
+        return Some(PodFailure { kind: FailureKind::Crash, is_sidecar, message });
     }
     let waiting = state.waiting.as_ref()?;
     let reason = waiting.reason.as_deref()?;
@@ -183,7 +185,7 @@ fn container_failure(container: &ContainerStatus) -> Option<PodFailure> {
         }
         _ => format!("container {} does not run: {reason}{detail}", container.name),
     };
-    Some(PodFailure { kind, message })
+    Some(PodFailure { kind, is_sidecar, message })
 }
 
 /// The end of the kubelet's message, which names the cause, in at most 160 characters.

@@ -9,7 +9,7 @@ use kube::api::ListParams;
 
 use crate::context::Context;
 use crate::model::names::ClusterName;
-use crate::model::observation::{FailureKind, ObservedPod, ObservedPvc, ObservedSet};
+use crate::model::observation::{FailureKind, ObservedPod, ObservedPvc, ObservedSet, Warning};
 
 /// Maximum number of Events that are read of one object.
 const MAX_EVENTS: u32 = 100;
@@ -28,7 +28,10 @@ pub(super) async fn pod_creation_failures(
     // A failure from before all pods existed says nothing about the one that is missing now.
     let since = ctx.track_last_complete(&name.uid, short.is_none());
     match short {
-        Some(set) => read_warnings(ctx, &name.namespace, &set.uid, Some("FailedCreate"), since).await,
+        Some(set) => {
+            let warnings = read_warnings(ctx, &name.namespace, &set.uid, Some("FailedCreate"), since).await;
+            warnings.into_iter().map(|warning| warning.message).collect()
+        }
         None => Vec::new(),
     }
 }
@@ -42,7 +45,7 @@ pub(super) async fn add_warnings(
 ) {
     for pod in pods.values_mut().filter(|p| p.node.is_some() && p.ip.is_none() && p.failure.is_none()) {
         let warnings = read_warnings(ctx, &name.namespace, &pod.uid, None, None).await;
-        pod.warning = warnings.into_iter().find(|warning| !warning.starts_with("FailedScheduling"));
+        pod.warning = warnings.into_iter().find(|warning| warning.reason != "FailedScheduling");
     }
     add_pvc_warning(ctx, name, pods, pvcs).await;
 }
@@ -60,10 +63,10 @@ async fn add_pvc_warning(
     if failure.kind == FailureKind::Unschedulable
         && failure.message.contains("PersistentVolumeClaim")
         && let Some(pvc) = pvcs.get(&ordinal)
-        && let Some(warning_text) =
+        && let Some(warning) =
             read_warnings(ctx, &name.namespace, &pvc.uid, None, None).await.into_iter().next()
     {
-        failure.message = format!("{}; {}: {warning_text}", failure.message, name.pvc(ordinal));
+        failure.message = format!("{}; {}: {warning}", failure.message, name.pvc(ordinal));
     }
 }
 
@@ -76,7 +79,7 @@ async fn read_warnings(
     uid: &str,
     reason: Option<&str>,
     since: Option<Timestamp>,
-) -> Vec<String> {
+) -> Vec<Warning> {
     let events: Api<Event> = Api::namespaced(ctx.client.clone(), namespace);
     let mut selector = format!("involvedObject.uid={uid},type=Warning");
     if let Some(reason) = reason {
@@ -86,17 +89,14 @@ async fn read_warnings(
         return Vec::new();
     };
     let oldest = (ctx.now().as_second() - EVENT_MAX_AGE_SECONDS).max(since.map_or(0, Timestamp::as_second));
-    let warning_text = |e: Event| {
+    let warning = |e: Event| {
         // An old Event is obsolete: controllers repeat those that still apply.
         if e.last_timestamp.as_ref().is_some_and(|at| at.0.as_second() < oldest) {
             return None;
         }
-        let message = e.message?;
-        let description =
-            if reason.is_some() { message } else { format!("{}: {message}", e.reason.unwrap_or_default()) };
-        Some((e.last_timestamp, description))
+        Some((e.last_timestamp, Warning { reason: e.reason.unwrap_or_default(), message: e.message? }))
     };
-    let mut found: Vec<_> = list.items.into_iter().filter_map(warning_text).collect();
+    let mut found: Vec<_> = list.items.into_iter().filter_map(warning).collect();
     found.sort_by(|a, b| b.0.cmp(&a.0));
-    found.into_iter().map(|(_, message)| message).collect()
+    found.into_iter().map(|(_, warning)| warning).collect()
 }

@@ -152,19 +152,19 @@ impl View<'_> {
     fn mount_cause(&self, ordinal: u32, pod: &ObservedPod) -> Option<Cause> {
         inject!(MountCauseHidden, return None);
         let warning = pod.warning.as_ref()?;
-        if !warning.starts_with("FailedMount") && !warning.starts_with("FailedAttachVolume") {
+        if !["FailedMount", "FailedAttachVolume"].contains(&warning.reason.as_str()) {
             return None;
         }
         // A new member helps only if the warning is about its own volume, and not, for example, about a Secret of the application.
         let mut advice = None;
         if let Some(pvc) = self.observed.pvcs.get(&ordinal)
             && let Some(volume) = &pvc.volume
-            && warning.contains(&format!("\"{volume}\""))
+            && warning.message.contains(&format!("\"{volume}\""))
             && let Some(command) = self.replace_command(ordinal)
         {
             advice = Some(format!("if the volume cannot be repaired, run {command}"));
         }
-        Some(Cause { reason: Reason::MountFailed, problem: warning.clone(), advice })
+        Some(Cause { reason: Reason::MountFailed, problem: warning.to_string(), advice })
     }
 
     fn failure_cause(&self, ordinal: u32, pod: &ObservedPod, failure: &PodFailure) -> Cause {
@@ -173,9 +173,7 @@ impl View<'_> {
             FailureKind::Unschedulable => return self.scheduling_cause(ordinal, pod, problem),
             FailureKind::Image => (Reason::ImagePullFailed, None),
             // A damaged disk is one of the few reasons why the sidecar fails repeatedly.
-            FailureKind::Crash
-                if problem.starts_with("container synod ") && !self.members_at(ordinal).is_empty() =>
-            {
+            FailureKind::Crash if failure.is_sidecar && !self.members_at(ordinal).is_empty() => {
                 let mut advice =
                     format!("`kubectl logs {} -c synod --previous` says why", self.desired.name.pod(ordinal));
                 if let Some(command) = self.replace_command(ordinal) {

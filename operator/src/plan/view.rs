@@ -554,7 +554,9 @@ pub(super) fn unreachable_reason(view: &View<'_>, ordinal: u32) -> String {
         }
         (None, _) => format!("{pod} does not exist yet"),
         (Some(found), _) if found.deleting => format!("{pod} is stopping"),
-        (Some(found), Some(why)) => format!("{pod}: {}", found.warning.as_ref().unwrap_or(why)),
+        (Some(found), Some(why)) => {
+            format!("{pod}: {}", found.warning.as_ref().map_or_else(|| why.clone(), ToString::to_string))
+        }
         (Some(_), None) => format!("{pod} is starting"),
     }
 }

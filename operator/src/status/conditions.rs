@@ -545,8 +545,7 @@ fn describe_down_voter(view: &View<'_>, member: MemberId) -> String {
 
 /// Appends the reasons of members with an unreadable WAL record, which name the voters that the log waits for.
 fn append_unreadable_wal_reasons(view: &View<'_>, message: String) -> String {
-    let undecided =
-        view.observed.reports.iter().filter(|(_, r)| r.reason.starts_with(MemberState::UNDECIDED));
+    let undecided = view.observed.reports.iter().filter(|(_, r)| r.cause == synod_types::Cause::Undecided);
     undecided.fold(message, |message, (ordinal, report)| {
         format!("{message}; {}: {}", view.desired.name.pod(*ordinal), report.reason)
     })

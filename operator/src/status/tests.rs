@@ -112,7 +112,8 @@ fn image_that_does_not_exist_is_named_at_once_and_stalls_after_the_deadline() {
     let mut f = Fixture::formed(3);
     f.observed.status = f.status();
     f.make_unreachable(2);
-    let failure = PodFailure { kind: FailureKind::Image, message: "cannot get image nope:1".into() };
+    let failure =
+        PodFailure { kind: FailureKind::Image, is_sidecar: false, message: "cannot get image nope:1".into() };
     f.pod(2).failure = Some(failure);
     let status = f.status();
     assert_eq!(condition_of(&status, "Stalled"), ("False", "NotStalled"));
@@ -415,6 +416,7 @@ fn not_available_with_a_hung_disk_and_a_starting_voter() {
 fn leaderless_fixture(states: [MemberState; 3]) -> Fixture {
     let mut f = Fixture::formed(3);
     for (report, state) in f.observed.reports.values_mut().zip(states) {
+        report.cause = synod_types::Cause::of_reason(state.explanation());
         (report.state, report.leads, report.leader) = (state, false, None);
     }
     f

@@ -162,6 +162,67 @@ func (Role) EnumDescriptor() ([]byte, []int) {
 	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{1}
 }
 
+// Why a member is not ready, where its state alone does not say what to do.
+type NotReadyCause int32
+
+const (
+	// A cause that the receiver does not know.
+	NotReadyCause_NOT_READY_CAUSE_UNSPECIFIED NotReadyCause = 0
+	// The state says all that a program needs.
+	NotReadyCause_NOT_READY_CAUSE_OTHER NotReadyCause = 1
+	// Its log differs from a quorum's. Its volume may have the only copy of acknowledged entries.
+	NotReadyCause_NOT_READY_CAUSE_DIVERGED NotReadyCause = 2
+	// Its volume was restored from another namespace.
+	NotReadyCause_NOT_READY_CAUSE_RESTORED_COPY NotReadyCause = 3
+	// Its last WAL record is unreadable, and may have been acknowledged.
+	NotReadyCause_NOT_READY_CAUSE_UNDECIDED NotReadyCause = 4
+)
+
+// Enum value maps for NotReadyCause.
+var (
+	NotReadyCause_name = map[int32]string{
+		0: "NOT_READY_CAUSE_UNSPECIFIED",
+		1: "NOT_READY_CAUSE_OTHER",
+		2: "NOT_READY_CAUSE_DIVERGED",
+		3: "NOT_READY_CAUSE_RESTORED_COPY",
+		4: "NOT_READY_CAUSE_UNDECIDED",
+	}
+	NotReadyCause_value = map[string]int32{
+		"NOT_READY_CAUSE_UNSPECIFIED":   0,
+		"NOT_READY_CAUSE_OTHER":         1,
+		"NOT_READY_CAUSE_DIVERGED":      2,
+		"NOT_READY_CAUSE_RESTORED_COPY": 3,
+		"NOT_READY_CAUSE_UNDECIDED":     4,
+	}
+)
+
+func (x NotReadyCause) Enum() *NotReadyCause {
+	p := new(NotReadyCause)
+	*p = x
+	return p
+}
+
+func (x NotReadyCause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (NotReadyCause) Descriptor() protoreflect.EnumDescriptor {
+	return file_synod_v1_cluster_proto_enumTypes[2].Descriptor()
+}
+
+func (NotReadyCause) Type() protoreflect.EnumType {
+	return &file_synod_v1_cluster_proto_enumTypes[2]
+}
+
+func (x NotReadyCause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use NotReadyCause.Descriptor instead.
+func (NotReadyCause) EnumDescriptor() ([]byte, []int) {
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{2}
+}
+
 // Levels of free space on a disk.
 type SpaceLevel int32
 
@@ -207,11 +268,11 @@ func (x SpaceLevel) String() string {
 }
 
 func (SpaceLevel) Descriptor() protoreflect.EnumDescriptor {
-	return file_synod_v1_cluster_proto_enumTypes[2].Descriptor()
+	return file_synod_v1_cluster_proto_enumTypes[3].Descriptor()
 }
 
 func (SpaceLevel) Type() protoreflect.EnumType {
-	return &file_synod_v1_cluster_proto_enumTypes[2]
+	return &file_synod_v1_cluster_proto_enumTypes[3]
 }
 
 func (x SpaceLevel) Number() protoreflect.EnumNumber {
@@ -220,7 +281,7 @@ func (x SpaceLevel) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SpaceLevel.Descriptor instead.
 func (SpaceLevel) EnumDescriptor() ([]byte, []int) {
-	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{2}
+	return file_synod_v1_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 // The number of a leadership. The highest one wins.
@@ -742,8 +803,10 @@ type StatusResponse struct {
 	// The retention rules that the client may see. A grant without `allConsumers` gets the rule for all other streams, and those
 	// for types and categories that have the grant's name, alone or before a dot.
 	RetentionRules []*RetentionRule `protobuf:"bytes,43,rep,name=retention_rules,json=retentionRules,proto3" json:"retention_rules,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// What `reason` says, for programs. Unset if the member is ready.
+	Cause         *NotReadyCause `protobuf:"varint,44,opt,name=cause,proto3,enum=synod.v1.NotReadyCause,oneof" json:"cause,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusResponse) Reset() {
@@ -1012,6 +1075,13 @@ func (x *StatusResponse) GetRetentionRules() []*RetentionRule {
 		return x.RetentionRules
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetCause() NotReadyCause {
+	if x != nil && x.Cause != nil {
+		return *x.Cause
+	}
+	return NotReadyCause_NOT_READY_CAUSE_UNSPECIFIED
 }
 
 // The sealed part of the log and what is removed from it, as far as a member has applied the log.
@@ -2728,8 +2798,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x18\n" +
 	"\aretired\x18\x04 \x01(\bR\aretired\"\x0f\n" +
-	"\rStatusRequest\"\xc5\n" +
-	"\n" +
+	"\rStatusRequest\"\x83\v\n" +
 	"\x0eStatusResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -2767,9 +2836,11 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\ahistory\x18\x1f \x01(\v2\x17.synod.v1.HistoryStatusR\ahistory\x122\n" +
 	"\x12unreachable_leader\x18) \x01(\x06H\x01R\x11unreachableLeader\x88\x01\x01\x12\x16\n" +
 	"\x06behind\x18* \x01(\bR\x06behind\x12@\n" +
-	"\x0fretention_rules\x18+ \x03(\v2\x17.synod.v1.RetentionRuleR\x0eretentionRulesB\t\n" +
+	"\x0fretention_rules\x18+ \x03(\v2\x17.synod.v1.RetentionRuleR\x0eretentionRules\x122\n" +
+	"\x05cause\x18, \x01(\x0e2\x17.synod.v1.NotReadyCauseH\x02R\x05cause\x88\x01\x01B\t\n" +
 	"\a_leaderB\x15\n" +
-	"\x13_unreachable_leaderJ\x04\b(\x10)\"\xfc\x03\n" +
+	"\x13_unreachable_leaderB\b\n" +
+	"\x06_causeJ\x04\b(\x10)\"\xfc\x03\n" +
 	"\rHistoryStatus\x12\x14\n" +
 	"\x05files\x18\x01 \x01(\x04R\x05files\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12%\n" +
@@ -2946,7 +3017,13 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\fROLE_LEARNER\x10\x02\x12\x11\n" +
 	"\rROLE_FOLLOWER\x10\x03\x12\x12\n" +
 	"\x0eROLE_CANDIDATE\x10\x04\x12\x0f\n" +
-	"\vROLE_LEADER\x10\x05*\x83\x01\n" +
+	"\vROLE_LEADER\x10\x05*\xab\x01\n" +
+	"\rNotReadyCause\x12\x1f\n" +
+	"\x1bNOT_READY_CAUSE_UNSPECIFIED\x10\x00\x12\x19\n" +
+	"\x15NOT_READY_CAUSE_OTHER\x10\x01\x12\x1c\n" +
+	"\x18NOT_READY_CAUSE_DIVERGED\x10\x02\x12!\n" +
+	"\x1dNOT_READY_CAUSE_RESTORED_COPY\x10\x03\x12\x1d\n" +
+	"\x19NOT_READY_CAUSE_UNDECIDED\x10\x04*\x83\x01\n" +
 	"\n" +
 	"SpaceLevel\x12\x1b\n" +
 	"\x17SPACE_LEVEL_UNSPECIFIED\x10\x00\x12\x16\n" +
@@ -2974,88 +3051,90 @@ func file_synod_v1_cluster_proto_rawDescGZIP() []byte {
 	return file_synod_v1_cluster_proto_rawDescData
 }
 
-var file_synod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_synod_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
 var file_synod_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 28)
 var file_synod_v1_cluster_proto_goTypes = []any{
 	(MemberState)(0),            // 0: synod.v1.MemberState
 	(Role)(0),                   // 1: synod.v1.Role
-	(SpaceLevel)(0),             // 2: synod.v1.SpaceLevel
-	(*Ballot)(nil),              // 3: synod.v1.Ballot
-	(*ConfiguredMember)(nil),    // 4: synod.v1.ConfiguredMember
-	(*Configuration)(nil),       // 5: synod.v1.Configuration
-	(*PeerStatus)(nil),          // 6: synod.v1.PeerStatus
-	(*RemovedMember)(nil),       // 7: synod.v1.RemovedMember
-	(*StatusRequest)(nil),       // 8: synod.v1.StatusRequest
-	(*StatusResponse)(nil),      // 9: synod.v1.StatusResponse
-	(*HistoryStatus)(nil),       // 10: synod.v1.HistoryStatus
-	(*TieringStatus)(nil),       // 11: synod.v1.TieringStatus
-	(*MissingFile)(nil),         // 12: synod.v1.MissingFile
-	(*PurgeStatus)(nil),         // 13: synod.v1.PurgeStatus
-	(*CopyStatus)(nil),          // 14: synod.v1.CopyStatus
-	(*RetentionPolicy)(nil),     // 15: synod.v1.RetentionPolicy
-	(*RetentionRule)(nil),       // 16: synod.v1.RetentionRule
-	(*Disk)(nil),                // 17: synod.v1.Disk
-	(*HistoryRequest)(nil),      // 18: synod.v1.HistoryRequest
-	(*LeadershipRecord)(nil),    // 19: synod.v1.LeadershipRecord
-	(*HistoryResponse)(nil),     // 20: synod.v1.HistoryResponse
-	(*Settings)(nil),            // 21: synod.v1.Settings
-	(*Election)(nil),            // 22: synod.v1.Election
-	(*Reads)(nil),               // 23: synod.v1.Reads
-	(*Limits)(nil),              // 24: synod.v1.Limits
-	(*Retention)(nil),           // 25: synod.v1.Retention
-	(*WatchRoleRequest)(nil),    // 26: synod.v1.WatchRoleRequest
-	(*WatchRoleResponse)(nil),   // 27: synod.v1.WatchRoleResponse
-	(*ServerInfoRequest)(nil),   // 28: synod.v1.ServerInfoRequest
-	(*ServerInfoResponse)(nil),  // 29: synod.v1.ServerInfoResponse
-	(*ServerLimits)(nil),        // 30: synod.v1.ServerLimits
-	(*durationpb.Duration)(nil), // 31: google.protobuf.Duration
+	(NotReadyCause)(0),          // 2: synod.v1.NotReadyCause
+	(SpaceLevel)(0),             // 3: synod.v1.SpaceLevel
+	(*Ballot)(nil),              // 4: synod.v1.Ballot
+	(*ConfiguredMember)(nil),    // 5: synod.v1.ConfiguredMember
+	(*Configuration)(nil),       // 6: synod.v1.Configuration
+	(*PeerStatus)(nil),          // 7: synod.v1.PeerStatus
+	(*RemovedMember)(nil),       // 8: synod.v1.RemovedMember
+	(*StatusRequest)(nil),       // 9: synod.v1.StatusRequest
+	(*StatusResponse)(nil),      // 10: synod.v1.StatusResponse
+	(*HistoryStatus)(nil),       // 11: synod.v1.HistoryStatus
+	(*TieringStatus)(nil),       // 12: synod.v1.TieringStatus
+	(*MissingFile)(nil),         // 13: synod.v1.MissingFile
+	(*PurgeStatus)(nil),         // 14: synod.v1.PurgeStatus
+	(*CopyStatus)(nil),          // 15: synod.v1.CopyStatus
+	(*RetentionPolicy)(nil),     // 16: synod.v1.RetentionPolicy
+	(*RetentionRule)(nil),       // 17: synod.v1.RetentionRule
+	(*Disk)(nil),                // 18: synod.v1.Disk
+	(*HistoryRequest)(nil),      // 19: synod.v1.HistoryRequest
+	(*LeadershipRecord)(nil),    // 20: synod.v1.LeadershipRecord
+	(*HistoryResponse)(nil),     // 21: synod.v1.HistoryResponse
+	(*Settings)(nil),            // 22: synod.v1.Settings
+	(*Election)(nil),            // 23: synod.v1.Election
+	(*Reads)(nil),               // 24: synod.v1.Reads
+	(*Limits)(nil),              // 25: synod.v1.Limits
+	(*Retention)(nil),           // 26: synod.v1.Retention
+	(*WatchRoleRequest)(nil),    // 27: synod.v1.WatchRoleRequest
+	(*WatchRoleResponse)(nil),   // 28: synod.v1.WatchRoleResponse
+	(*ServerInfoRequest)(nil),   // 29: synod.v1.ServerInfoRequest
+	(*ServerInfoResponse)(nil),  // 30: synod.v1.ServerInfoResponse
+	(*ServerLimits)(nil),        // 31: synod.v1.ServerLimits
+	(*durationpb.Duration)(nil), // 32: google.protobuf.Duration
 }
 var file_synod_v1_cluster_proto_depIdxs = []int32{
-	4,  // 0: synod.v1.Configuration.members:type_name -> synod.v1.ConfiguredMember
-	31, // 1: synod.v1.PeerStatus.round_trip:type_name -> google.protobuf.Duration
-	31, // 2: synod.v1.PeerStatus.lag:type_name -> google.protobuf.Duration
+	5,  // 0: synod.v1.Configuration.members:type_name -> synod.v1.ConfiguredMember
+	32, // 1: synod.v1.PeerStatus.round_trip:type_name -> google.protobuf.Duration
+	32, // 2: synod.v1.PeerStatus.lag:type_name -> google.protobuf.Duration
 	0,  // 3: synod.v1.StatusResponse.state:type_name -> synod.v1.MemberState
 	1,  // 4: synod.v1.StatusResponse.role:type_name -> synod.v1.Role
-	3,  // 5: synod.v1.StatusResponse.promised:type_name -> synod.v1.Ballot
-	3,  // 6: synod.v1.StatusResponse.leader_ballot:type_name -> synod.v1.Ballot
-	5,  // 7: synod.v1.StatusResponse.configuration:type_name -> synod.v1.Configuration
-	6,  // 8: synod.v1.StatusResponse.peers:type_name -> synod.v1.PeerStatus
-	7,  // 9: synod.v1.StatusResponse.removed:type_name -> synod.v1.RemovedMember
-	21, // 10: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
-	17, // 11: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
-	10, // 12: synod.v1.StatusResponse.history:type_name -> synod.v1.HistoryStatus
-	16, // 13: synod.v1.StatusResponse.retention_rules:type_name -> synod.v1.RetentionRule
-	15, // 14: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
-	13, // 15: synod.v1.HistoryStatus.purge:type_name -> synod.v1.PurgeStatus
-	12, // 16: synod.v1.HistoryStatus.missing_files:type_name -> synod.v1.MissingFile
-	11, // 17: synod.v1.HistoryStatus.tiering:type_name -> synod.v1.TieringStatus
-	12, // 18: synod.v1.TieringStatus.damaged_files:type_name -> synod.v1.MissingFile
-	14, // 19: synod.v1.PurgeStatus.copies:type_name -> synod.v1.CopyStatus
-	16, // 20: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
-	2,  // 21: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
-	3,  // 22: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
-	5,  // 23: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
-	19, // 24: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
-	22, // 25: synod.v1.Settings.election:type_name -> synod.v1.Election
-	23, // 26: synod.v1.Settings.reads:type_name -> synod.v1.Reads
-	24, // 27: synod.v1.Settings.limits:type_name -> synod.v1.Limits
-	25, // 28: synod.v1.Settings.retention:type_name -> synod.v1.Retention
-	1,  // 29: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
-	30, // 30: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
-	0,  // 31: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
-	8,  // 32: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
-	18, // 33: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
-	26, // 34: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
-	28, // 35: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
-	9,  // 36: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
-	20, // 37: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
-	27, // 38: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
-	29, // 39: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
-	36, // [36:40] is the sub-list for method output_type
-	32, // [32:36] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	4,  // 5: synod.v1.StatusResponse.promised:type_name -> synod.v1.Ballot
+	4,  // 6: synod.v1.StatusResponse.leader_ballot:type_name -> synod.v1.Ballot
+	6,  // 7: synod.v1.StatusResponse.configuration:type_name -> synod.v1.Configuration
+	7,  // 8: synod.v1.StatusResponse.peers:type_name -> synod.v1.PeerStatus
+	8,  // 9: synod.v1.StatusResponse.removed:type_name -> synod.v1.RemovedMember
+	22, // 10: synod.v1.StatusResponse.settings:type_name -> synod.v1.Settings
+	18, // 11: synod.v1.StatusResponse.disk:type_name -> synod.v1.Disk
+	11, // 12: synod.v1.StatusResponse.history:type_name -> synod.v1.HistoryStatus
+	17, // 13: synod.v1.StatusResponse.retention_rules:type_name -> synod.v1.RetentionRule
+	2,  // 14: synod.v1.StatusResponse.cause:type_name -> synod.v1.NotReadyCause
+	16, // 15: synod.v1.HistoryStatus.policy:type_name -> synod.v1.RetentionPolicy
+	14, // 16: synod.v1.HistoryStatus.purge:type_name -> synod.v1.PurgeStatus
+	13, // 17: synod.v1.HistoryStatus.missing_files:type_name -> synod.v1.MissingFile
+	12, // 18: synod.v1.HistoryStatus.tiering:type_name -> synod.v1.TieringStatus
+	13, // 19: synod.v1.TieringStatus.damaged_files:type_name -> synod.v1.MissingFile
+	15, // 20: synod.v1.PurgeStatus.copies:type_name -> synod.v1.CopyStatus
+	17, // 21: synod.v1.RetentionPolicy.rules:type_name -> synod.v1.RetentionRule
+	3,  // 22: synod.v1.Disk.space_level:type_name -> synod.v1.SpaceLevel
+	4,  // 23: synod.v1.LeadershipRecord.ballot:type_name -> synod.v1.Ballot
+	6,  // 24: synod.v1.HistoryResponse.configurations:type_name -> synod.v1.Configuration
+	20, // 25: synod.v1.HistoryResponse.leaders:type_name -> synod.v1.LeadershipRecord
+	23, // 26: synod.v1.Settings.election:type_name -> synod.v1.Election
+	24, // 27: synod.v1.Settings.reads:type_name -> synod.v1.Reads
+	25, // 28: synod.v1.Settings.limits:type_name -> synod.v1.Limits
+	26, // 29: synod.v1.Settings.retention:type_name -> synod.v1.Retention
+	1,  // 30: synod.v1.WatchRoleResponse.role:type_name -> synod.v1.Role
+	31, // 31: synod.v1.ServerInfoResponse.limits:type_name -> synod.v1.ServerLimits
+	0,  // 32: synod.v1.ServerInfoResponse.state:type_name -> synod.v1.MemberState
+	9,  // 33: synod.v1.Cluster.Status:input_type -> synod.v1.StatusRequest
+	19, // 34: synod.v1.Cluster.History:input_type -> synod.v1.HistoryRequest
+	27, // 35: synod.v1.Cluster.WatchRole:input_type -> synod.v1.WatchRoleRequest
+	29, // 36: synod.v1.Cluster.ServerInfo:input_type -> synod.v1.ServerInfoRequest
+	10, // 37: synod.v1.Cluster.Status:output_type -> synod.v1.StatusResponse
+	21, // 38: synod.v1.Cluster.History:output_type -> synod.v1.HistoryResponse
+	28, // 39: synod.v1.Cluster.WatchRole:output_type -> synod.v1.WatchRoleResponse
+	30, // 40: synod.v1.Cluster.ServerInfo:output_type -> synod.v1.ServerInfoResponse
+	37, // [37:41] is the sub-list for method output_type
+	33, // [33:37] is the sub-list for method input_type
+	33, // [33:33] is the sub-list for extension type_name
+	33, // [33:33] is the sub-list for extension extendee
+	0,  // [0:33] is the sub-list for field type_name
 }
 
 func init() { file_synod_v1_cluster_proto_init() }
@@ -3080,7 +3159,7 @@ func file_synod_v1_cluster_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_synod_v1_cluster_proto_rawDesc), len(file_synod_v1_cluster_proto_rawDesc)),
-			NumEnums:      3,
+			NumEnums:      4,
 			NumMessages:   28,
 			NumExtensions: 0,
 			NumServices:   1,

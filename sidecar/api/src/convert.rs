@@ -17,7 +17,7 @@ pub(crate) use synod_member::replica::entry_messages::entry;
 use synod_member::replica::shared::Shared;
 use synod_member::space::{Space, SpaceLevel};
 use synod_member::transport::wire::ballot_to_wire;
-use synod_paxos::status::{MemberState, Role};
+use synod_paxos::status::{Cause, MemberState, Role};
 use synod_paxos::{ClusterId, Index, MemberId, SessionId, Slot, Status};
 use synod_proto::AppendView;
 use synod_proto::v1::{self, append_request};
@@ -84,6 +84,15 @@ fn describe_awaited_voters(status: &Status) -> String {
     }
 }
 
+fn cause_to_proto(cause: Cause) -> v1::NotReadyCause {
+    match cause {
+        Cause::Other => v1::NotReadyCause::Other,
+        Cause::Diverged => v1::NotReadyCause::Diverged,
+        Cause::RestoredCopy => v1::NotReadyCause::RestoredCopy,
+        Cause::Undecided => v1::NotReadyCause::Undecided,
+    }
+}
+
 pub(crate) fn role_to_proto(role: Role) -> v1::Role {
     match role {
         Role::None => v1::Role::None,
@@ -129,6 +138,7 @@ pub(crate) fn status_to_proto(
     let behind = shared.handle().summary().is_behind;
     v1::StatusResponse {
         member: status.member.0,
+        cause: ready.as_ref().err().map(|reason| cause_to_proto(Cause::of_reason(reason)).into()),
         name: identity.name.clone(),
         incarnation: status.incarnation.0,
         state: failure::state_to_proto(&status.state).into(),

@@ -6,6 +6,7 @@ pub use crate::types::{MemberState, Role};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
+pub use synod_types::Cause;
 
 /// What this member knows about another one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -16,5 +16,5 @@ pub use ids::{
     Ballot, ClusterId, Digest, Hex, Incarnation, Index, Instant, MemberId, ParseError, RequestId, SessionId,
     Slot, Time, WriteCounter,
 };
-pub use member::{MemberState, Role};
+pub use member::{Cause, MemberState, Role};
 pub use settings::{ElectionSettings, Settings};

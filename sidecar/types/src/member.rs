@@ -26,20 +26,14 @@ pub enum MemberState {
 impl MemberState {
     /// Part of the reason of a member that is quarantined because its log differs from a quorum's. Its volume may have
     /// the only copy of acknowledged entries, so it must not be replaced automatically. The text is stored on the
-    /// member's disk and read by the operator: it must not change.
+    /// member's disk: it must not change.
     pub const DIVERGED: &str = "this member's state differs from a quorum's";
 
     /// The beginning of the reason of a member that is not ready because the end of its WAL is unreadable.
     pub const UNDECIDED: &str = "its last WAL record is unreadable and may have been acknowledged";
 
-    /// Start of the reason of a member that is halted because its volume was restored from another namespace. The operator
-    /// and the kubectl plugin match on it.
+    /// Start of the reason of a member that is halted because its volume was restored from another namespace.
     pub const RESTORED_COPY: &str = "RESTORED_COPY";
-
-    /// Whether the member is halted because its volume was restored from another namespace.
-    pub fn is_restored_copy(&self) -> bool {
-        matches!(self, MemberState::Halted(why) if why.contains(Self::RESTORED_COPY))
-    }
 
     /// Says why a member in this state serves no calls.
     pub fn explanation(&self) -> &str {
@@ -54,6 +48,34 @@ impl MemberState {
             MemberState::Quarantined(why) | MemberState::Halted(why) => why,
             MemberState::Removed => "this member was removed from its cluster: use another one",
         }
+    }
+}
+
+/// Why a member is not ready, where its state alone does not say what to do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Cause {
+    /// The state says all that a program needs.
+    #[default]
+    Other,
+    /// See [`MemberState::DIVERGED`].
+    Diverged,
+    /// See [`MemberState::RESTORED_COPY`].
+    RestoredCopy,
+    /// See [`MemberState::UNDECIDED`].
+    Undecided,
+}
+
+impl Cause {
+    /// The cause that a member's reason marks. A disk stores only the reason, so the member calls this to report the cause.
+    /// Others call it only for a member of 0.5.0, which reports none.
+    pub fn of_reason(reason: &str) -> Cause {
+        let markers = [
+            (MemberState::DIVERGED, Cause::Diverged),
+            (MemberState::RESTORED_COPY, Cause::RestoredCopy),
+            (MemberState::UNDECIDED, Cause::Undecided),
+        ];
+        let marked = markers.into_iter().find(|(marker, _)| reason.contains(marker));
+        marked.map_or(Cause::Other, |(_, cause)| cause)
     }
 }
 

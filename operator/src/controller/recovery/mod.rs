@@ -417,10 +417,7 @@ fn failure_outcome(error: &MemberError) -> Outcome {
         MemberError::Rejected { code: tonic::Code::FailedPrecondition, message, .. } => {
             Outcome::Rejected(message.clone())
         }
-        // The same code is also returned by a member that is busy, maybe with this very request.
-        MemberError::Rejected { code: tonic::Code::ResourceExhausted, message, .. }
-            if message.contains("DISK_FULL") =>
-        {
+        MemberError::Rejected { reason: Some(synod_proto::v1::Reason::DiskFull), message, .. } => {
             Outcome::Rejected(message.clone())
         }
         other => Outcome::Retry(other.to_string()),

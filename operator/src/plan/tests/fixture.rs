@@ -106,6 +106,7 @@ pub(crate) fn report(member: MemberId, cluster: Option<ClusterId>) -> Report {
         free_bytes: 9 << 30,
         disk_bytes: 10 << 30,
         disk_hangs: false,
+        cause: synod_types::Cause::Other,
         trust: Trust::Newest,
         access_version: String::new(),
         demoted: false,
@@ -257,7 +258,8 @@ impl Fixture {
     /// The pod at an ordinal cannot run, so its member is unreachable.
     pub(crate) fn fail_pod(&mut self, ordinal: u32, kind: FailureKind) {
         self.make_unreachable(ordinal);
-        self.pod(ordinal).failure = Some(PodFailure { kind, message: "it cannot run".into() });
+        self.pod(ordinal).failure =
+            Some(PodFailure { kind, is_sidecar: false, message: "it cannot run".into() });
     }
 
     /// Recreates a PVC for another volume, without identity annotations.

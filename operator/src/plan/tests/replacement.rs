@@ -209,7 +209,9 @@ fn declared_loss_waits_for_no_other_pod() {
 /// A pod with a problem is kept as long as its member participates, according to itself or to the leader.
 #[test]
 fn pod_with_an_active_member_is_not_deleted() {
-    let failure = || Some(PodFailure { kind: FailureKind::Crash, message: "CrashLoopBackOff".into() });
+    let failure = || {
+        Some(PodFailure { kind: FailureKind::Crash, is_sidecar: false, message: "CrashLoopBackOff".into() })
+    };
     let deletes = |plan: &Plan| matches!(plan.step, Some(Step::DeletePod { .. }));
     // It responds, but the leader cannot reach it.
     let mut f = Fixture::formed(3);
@@ -301,8 +303,11 @@ fn members_unreachable_only_for_the_operator_are_left_alone() {
         let mut f = Fixture::formed(3);
         f.new_revision("r2");
         for pod in f.observed.pods.values_mut() {
-            let failure =
-                PodFailure { kind: FailureKind::Crash, message: "container app does not run".into() };
+            let failure = PodFailure {
+                kind: FailureKind::Crash,
+                is_sidecar: false,
+                message: "container app does not run".into(),
+            };
             (pod.ready, pod.failure, pod.sidecar_ready) = (false, Some(failure), sidecar_ready);
         }
         (0..3).for_each(|ordinal| f.make_unreachable(ordinal));

@@ -262,7 +262,7 @@ fn pod_outside_the_configuration_does_not_block_a_roll() {
     let pod = f.pod(3);
     (pod.revision, pod.ready) = ("r2".into(), false);
     assert!(matches!(f.next_plan().step, Some(Step::Evict { ordinal: 2, .. })));
-    let failure = PodFailure { kind: FailureKind::Crash, message: "it ended".into() };
+    let failure = PodFailure { kind: FailureKind::Crash, is_sidecar: false, message: "it ended".into() };
     f.pod(3).failure = Some(failure);
     assert_eq!(f.blocker(), Some(BlockerKind::MembersNotReady));
 }

@@ -53,7 +53,7 @@ fn matching_pods(view: &View<'_>, matches: impl Fn(&Report) -> bool) -> (String,
 }
 
 fn restored_copy(view: &View<'_>) -> Option<(Reason, String)> {
-    let (names, count) = matching_pods(view, |report| report.state.is_restored_copy());
+    let (names, count) = matching_pods(view, |report| report.cause == synod_types::Cause::RestoredCopy);
     let name = &view.desired.name;
     let message = format!(
         "the volumes of {names} were restored from another namespace: run `kubectl synod admin fork {} --namespace {}` to turn \

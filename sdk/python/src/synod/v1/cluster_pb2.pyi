@@ -30,6 +30,14 @@ class Role(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     ROLE_CANDIDATE: _ClassVar[Role]
     ROLE_LEADER: _ClassVar[Role]
 
+class NotReadyCause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    NOT_READY_CAUSE_UNSPECIFIED: _ClassVar[NotReadyCause]
+    NOT_READY_CAUSE_OTHER: _ClassVar[NotReadyCause]
+    NOT_READY_CAUSE_DIVERGED: _ClassVar[NotReadyCause]
+    NOT_READY_CAUSE_RESTORED_COPY: _ClassVar[NotReadyCause]
+    NOT_READY_CAUSE_UNDECIDED: _ClassVar[NotReadyCause]
+
 class SpaceLevel(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     SPACE_LEVEL_UNSPECIFIED: _ClassVar[SpaceLevel]
@@ -51,6 +59,11 @@ ROLE_LEARNER: Role
 ROLE_FOLLOWER: Role
 ROLE_CANDIDATE: Role
 ROLE_LEADER: Role
+NOT_READY_CAUSE_UNSPECIFIED: NotReadyCause
+NOT_READY_CAUSE_OTHER: NotReadyCause
+NOT_READY_CAUSE_DIVERGED: NotReadyCause
+NOT_READY_CAUSE_RESTORED_COPY: NotReadyCause
+NOT_READY_CAUSE_UNDECIDED: NotReadyCause
 SPACE_LEVEL_UNSPECIFIED: SpaceLevel
 SPACE_LEVEL_PLENTY: SpaceLevel
 SPACE_LEVEL_LOW: SpaceLevel
@@ -132,7 +145,7 @@ class StatusRequest(_message.Message):
     def __init__(self) -> None: ...
 
 class StatusResponse(_message.Message):
-    __slots__ = ("member", "name", "incarnation", "state", "cluster_id", "genesis_digest", "role", "promised", "leader", "leader_ballot", "fencing_epoch", "trim_through", "chosen_through", "durable_through", "applied_slot", "last_index", "configuration", "configuration_in_force", "peers", "removed", "ready", "reason", "version", "settings", "lease", "reads_under_lease", "disk", "access_version", "demoted", "damage", "history", "unreachable_leader", "behind", "retention_rules")
+    __slots__ = ("member", "name", "incarnation", "state", "cluster_id", "genesis_digest", "role", "promised", "leader", "leader_ballot", "fencing_epoch", "trim_through", "chosen_through", "durable_through", "applied_slot", "last_index", "configuration", "configuration_in_force", "peers", "removed", "ready", "reason", "version", "settings", "lease", "reads_under_lease", "disk", "access_version", "demoted", "damage", "history", "unreachable_leader", "behind", "retention_rules", "cause")
     MEMBER_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     INCARNATION_FIELD_NUMBER: _ClassVar[int]
@@ -167,6 +180,7 @@ class StatusResponse(_message.Message):
     UNREACHABLE_LEADER_FIELD_NUMBER: _ClassVar[int]
     BEHIND_FIELD_NUMBER: _ClassVar[int]
     RETENTION_RULES_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
     member: int
     name: str
     incarnation: int
@@ -201,7 +215,8 @@ class StatusResponse(_message.Message):
     unreachable_leader: int
     behind: bool
     retention_rules: _containers.RepeatedCompositeFieldContainer[RetentionRule]
-    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: _Optional[bool] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: _Optional[bool] = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: _Optional[bool] = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: _Optional[bool] = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ..., unreachable_leader: _Optional[int] = ..., behind: _Optional[bool] = ..., retention_rules: _Optional[_Iterable[_Union[RetentionRule, _Mapping]]] = ...) -> None: ...
+    cause: NotReadyCause
+    def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: _Optional[bool] = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: _Optional[bool] = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: _Optional[bool] = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ..., access_version: _Optional[str] = ..., demoted: _Optional[bool] = ..., damage: _Optional[str] = ..., history: _Optional[_Union[HistoryStatus, _Mapping]] = ..., unreachable_leader: _Optional[int] = ..., behind: _Optional[bool] = ..., retention_rules: _Optional[_Iterable[_Union[RetentionRule, _Mapping]]] = ..., cause: _Optional[_Union[NotReadyCause, str]] = ...) -> None: ...
 
 class HistoryStatus(_message.Message):
     __slots__ = ("files", "bytes", "sealed_through", "compacted_through", "removed_through", "policy", "grace_left_ms", "purge", "missing_files", "tiering", "streams_exceed_retention")

@@ -189,7 +189,7 @@ impl Members {
             Some(log) if log == request.cluster => {}
             Some(_) => {
                 let (code, message) = (tonic::Code::FailedPrecondition, "it has another log".into());
-                return Err(MemberError::Rejected { rpc: "Restore", code, message });
+                return Err(MemberError::Rejected { rpc: "Restore", code, reason: None, message });
             }
             None => {
                 let begun = RestoreState { phase: RestorePhase::Restoring, ..RestoreState::default() };

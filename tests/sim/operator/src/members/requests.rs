@@ -306,6 +306,7 @@ impl Members {
             free_bytes: 9 << 30,
             disk_bytes: 10 << 30,
             disk_hangs: self.hung.contains(uid),
+            cause: synod_types::Cause::Other,
             trust: Trust::Newest,
             access_version: self.access_versions.get(uid).cloned().unwrap_or_default(),
             policy: log.map(|log| log.policy.clone()),
@@ -337,7 +338,7 @@ impl Members {
 }
 
 fn rejected(call: &'static str, code: Code, message: impl Into<String>) -> MemberError {
-    MemberError::Rejected { rpc: call, code, message: message.into() }
+    MemberError::Rejected { rpc: call, code, reason: None, message: message.into() }
 }
 
 fn set_retention(log: &mut Log, retention: &RetentionSettings) {
