@@ -9,7 +9,7 @@ use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use kube::api::{DeleteParams, ListParams, Patch, PostParams, Preconditions};
 use kube::{Api, ResourceExt};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::api::merge_params;
 use crate::build::{self, client_hosts, connection_config_map};
@@ -156,9 +156,12 @@ async fn write(
             format!("the ConfigMap {name} in namespace {namespace} is not labelled for this log: delete it");
         return Err(Problem { message, delays_rotation: true });
     }
-    let metadata = build::metadata_patch(&wanted["metadata"], &live.metadata);
-    let is_current =
-        ["endpoint", "ca.crt", "image"].iter().all(|key| json!(live.data)[key] == wanted["data"][key]);
+    let metadata = build::metadata_patch(&wanted.metadata, &live.metadata);
+    let is_current = wanted
+        .data
+        .iter()
+        .flatten()
+        .all(|(key, value)| live.data.as_ref().and_then(|data| data.get(key)) == Some(value));
     if is_current && metadata.is_none() {
         return Ok(());
     }
@@ -166,13 +169,12 @@ async fn write(
         api.delete(&name, &if_unchanged(&live)).await.map_err(failed)?;
         return create(&api, wanted).await.map_err(failed);
     }
-    let mut patch = json!({ "metadata": metadata, "data": wanted["data"] });
+    let mut patch = json!({ "metadata": metadata, "data": wanted.data });
     patch["metadata"]["resourceVersion"] = live.resource_version().into();
     api.patch(&name, &merge_params(), &Patch::Merge(&patch)).await.map(drop).map_err(failed)
 }
 
-async fn create(api: &Api<ConfigMap>, manifest: Value) -> Result<(), kube::Error> {
-    let map = serde_json::from_value(manifest).map_err(kube::Error::SerdeError)?;
+async fn create(api: &Api<ConfigMap>, map: ConfigMap) -> Result<(), kube::Error> {
     let params = PostParams { field_manager: Some(FIELD_MANAGER.into()), ..PostParams::default() };
     api.create(&params, &map).await.map(drop)
 }

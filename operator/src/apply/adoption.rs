@@ -26,7 +26,7 @@ pub(super) async fn check_owner_or_adopt(
         return Ok(false);
     }
     check_not_deleted(ctx, desired).await?;
-    let mut owners: Vec<_> = meta.owner_references.iter().flatten().map(|owner| json!(owner)).collect();
+    let mut owners = meta.owner_references.clone().unwrap_or_default();
     owners.push(build::owner_reference(&desired.name));
     let mut patch = json!({ "metadata": {
         "resourceVersion": meta.resource_version,

@@ -208,15 +208,13 @@ fn do_clients_trust(ctx: &Context, desired: &Desired, ca: &str) -> bool {
 async fn create_ca(ctx: &Context, desired: &Desired, rotate: &str) -> Result<CertificateAuthority, Error> {
     let name = &desired.name;
     let new_ca = CertificateAuthority::new(name, to_offset_date_time(ctx.now()))?;
-    let value = ca_secret(desired, &new_ca, None, rotate);
+    let secret = ca_secret(desired, &new_ca, None, rotate);
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
     let params = PostParams {
         field_manager: Some(crate::model::names::FIELD_MANAGER.into()),
         ..PostParams::default()
     };
     let operation = || format!("creating the Secret {}", name.ca_secret());
-    let secret: Secret = serde_json::from_value(value)
-        .map_err(|e| Error::Api { operation: operation(), source: kube::Error::SerdeError(e) })?;
     api.create(&params, &secret).await.map_err(Error::api(operation()))?;
     Ok(new_ca)
 }
@@ -231,7 +229,7 @@ async fn rotate_ca(
     let name = &desired.name;
     let new_ca = CertificateAuthority::new(stored.ca.cluster(), to_offset_date_time(ctx.now()))?;
     let mut value = ca_secret(desired, &new_ca, Some(&stored.ca), rotate);
-    value["metadata"]["resourceVersion"] = stored.secret.resource_version().into();
+    value.metadata.resource_version = stored.secret.resource_version();
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
     let operation = format!("writing the Secret {}", name.ca_secret());
     let applied = api.patch(&name.ca_secret(), &apply_params(), &Patch::Apply(&value)).await;
@@ -245,17 +243,19 @@ fn ca_secret(
     new_ca: &CertificateAuthority,
     previous: Option<&CertificateAuthority>,
     rotate: &str,
-) -> Value {
-    let mut data = json!({ "ca.crt": new_ca.key_pair().certificate, "ca.key": new_ca.key_pair().key });
-    if let Some(previous) = previous {
-        data["previous.crt"] = previous.key_pair().certificate.clone().into();
-        data["previous.key"] = previous.key_pair().key.clone().into();
+) -> Secret {
+    let mut data = BTreeMap::new();
+    for (name, ca) in [("ca", Some(new_ca)), ("previous", previous)] {
+        if let Some(pair) = ca.map(CertificateAuthority::key_pair) {
+            data.insert(format!("{name}.crt"), pair.certificate.clone());
+            data.insert(format!("{name}.key"), pair.key.clone());
+        }
     }
-    let mut value = secret_manifest(desired, &desired.name.ca_secret(), CA_COMPONENT, data);
+    let mut secret = secret_manifest(desired, &desired.name.ca_secret(), CA_COMPONENT, data);
     if !rotate.is_empty() {
-        value["metadata"]["annotations"][ANNOTATION_ROTATE] = rotate.into();
+        secret.annotations_mut().insert(ANNOTATION_ROTATE.into(), rotate.into());
     }
-    value
+    secret
 }
 
 /// The CAs that may issue a member's certificate.
@@ -288,7 +288,7 @@ async fn issue_certificates(
     let trusted_ca = if next.issued { Some(ca) } else { previous.filter(is_issuer) };
     let hosts = client_hosts(desired);
     let now = to_offset_date_time(ctx.now());
-    let mut data = json!({ "ca.crt": next.bundle.concat() });
+    let mut data = BTreeMap::from([("ca.crt".to_owned(), next.bundle.concat())]);
     let mut changed = next.bundle != mounted.bundle || next.reissue;
     for ordinal in 0..count {
         let (crt, key) = (format!("{}.crt", name.pod(ordinal)), format!("{}.key", name.pod(ordinal)));
@@ -296,27 +296,23 @@ async fn issue_certificates(
         let (old_crt, old_key) = (existing(&crt), existing(&key));
         let lacks_hosts = trusted_ca.is_some() && !has_hosts(&old_crt, &hosts);
         let stale = old_key.is_empty() || lacks_hosts || is_stale(&old_crt, ca.cluster(), ordinal, now);
-        (data[&crt], data[&key]) = if next.reissue || stale {
+        let (new_crt, new_key) = if next.reissue || stale {
             changed = true;
             let key_pair = trusted_ca.unwrap_or(ca).issue_member_certificate(ordinal, &hosts, now)?;
-            (key_pair.certificate.into(), key_pair.key.into())
+            (key_pair.certificate, key_pair.key)
         } else {
-            (old_crt.into(), old_key.into())
+            (old_crt, old_key)
         };
+        data.extend([(crt, new_crt), (key, new_key)]);
     }
     if !changed {
         return Ok(next.settled);
     }
     let secret = name.tls_secret();
     let mut value = secret_manifest(desired, &secret, TLS_COMPONENT, data);
-    if next.issued {
-        value["metadata"]["annotations"][ANNOTATION_ISSUER] = fingerprint(newest).into();
-    } else if let Some(issuer) = mounted.issuer {
-        value["metadata"]["annotations"][ANNOTATION_ISSUER] = issuer.into();
-    }
-    if let Some(version) = live.and_then(|s| s.resource_version()) {
-        value["metadata"]["resourceVersion"] = version.into();
-    }
+    let issuer = if next.issued { Some(fingerprint(newest)) } else { mounted.issuer };
+    value.annotations_mut().extend(issuer.map(|issuer| (ANNOTATION_ISSUER.into(), issuer)));
+    value.metadata.resource_version = live.and_then(ResourceExt::resource_version);
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
     let operation = format!("writing the Secret {secret}");
     api.patch(&secret, &apply_params(), &Patch::Apply(&value)).await.map_err(Error::api(operation))?;
@@ -326,18 +322,13 @@ async fn issue_certificates(
 }
 
 /// A Secret whose data is given as text.
-fn secret_manifest(desired: &Desired, name: &str, component: &str, data: Value) -> Value {
-    let fields = data.as_object().into_iter().flatten();
-    let bytes: BTreeMap<String, ByteString> = fields
-        .map(|(key, text)| (key.clone(), ByteString(text.as_str().unwrap_or_default().as_bytes().to_vec())))
-        .collect();
-    json!({
-        "apiVersion": "v1",
-        "kind": "Secret",
-        "type": "Opaque",
-        "metadata": build::metadata(desired, name, component),
-        "data": bytes,
-    })
+fn secret_manifest(desired: &Desired, name: &str, component: &str, data: BTreeMap<String, String>) -> Secret {
+    Secret {
+        type_: Some("Opaque".into()),
+        metadata: build::metadata(desired, name, component),
+        data: Some(data.into_iter().map(|(key, text)| (key, ByteString(text.into_bytes()))).collect()),
+        ..Secret::default()
+    }
 }
 
 #[cfg(test)]

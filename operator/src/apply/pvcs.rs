@@ -82,7 +82,7 @@ async fn set_owner_reference(
     let Some(pvc) = pvc else { return Ok(()) };
     let ours = &desired.name.uid;
     let others = pvc.owner_references().iter().filter(|o| o.uid != *ours);
-    let mut owners: Vec<Value> = others.filter_map(|o| serde_json::to_value(o).ok()).collect();
+    let mut owners = Vec::from_iter(others.cloned());
     if owned {
         owners.push(build::owner_reference(&desired.name));
     }

@@ -52,7 +52,8 @@ pub(super) async fn write(
     object.value["metadata"]["annotations"][ANNOTATION_GENERATION] =
         Value::String(observation.observed.generation.to_string());
     // Only `set_fallback` changes the strategy.
-    object.value["spec"]["updateStrategy"] = build::update_strategy(set.is_some_and(|s| s.has_fallback));
+    object.value["spec"]["updateStrategy"] =
+        json!(build::update_strategy(set.is_some_and(|s| s.has_fallback)));
     let template = build::content_hash(&object.value["spec"]["template"]);
     object.value["metadata"]["annotations"][ANNOTATION_TEMPLATE] = Value::String(template.clone());
     let waiting = set.filter(|set| awaits_rollout_slot(applier, observation, set, &template));
@@ -249,7 +250,7 @@ pub(super) async fn set_fallback(
     let strategy = build::update_strategy(enabled);
     let patch = json!({
         "metadata": { "resourceVersion": set.resource_version },
-        "spec": { "updateStrategy": { "type": strategy["type"], "rollingUpdate": strategy["rollingUpdate"] } },
+        "spec": { "updateStrategy": { "type": strategy.type_, "rollingUpdate": strategy.rolling_update } },
     });
     let name = &desired.name.name;
     let patched =

@@ -1,9 +1,19 @@
 //! The objects for remote clients: the members' access file, the connection ConfigMaps, the external Service and the
 //! network rules. docs: design/operator-rules.md, "Remote access".
 
+use k8s_openapi::api::core::v1::{
+    ConfigMap, ConfigMapProjection, ProjectedVolumeSource, Service, ServiceAccountTokenProjection,
+    ServiceSpec, Volume, VolumeProjection,
+};
+use k8s_openapi::api::networking::v1::{
+    NetworkPolicyEgressRule, NetworkPolicyIngressRule, NetworkPolicyPeer,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement, ObjectMeta};
 use serde_json::{Value, json};
 
-use super::{Kind, Object, content_hash, metadata, selector, tcp_ports};
+use super::metadata::{add_custom_metadata, annotate};
+use super::parts::{only_ca_certificate, service_port, tcp_ports, volume};
+use super::{Kind, Object, content_hash, metadata, selector};
 use crate::crd::{ExternalService, Issuer, KUBERNETES_ISSUER};
 use crate::model::names::{
     ClusterName, LABEL_LOG, LABEL_LOG_NAMESPACE, LABEL_MANAGED_BY, LABEL_SERVING, LogRef, MANAGED_BY,
@@ -53,11 +63,29 @@ pub fn access_version(name: &ClusterName, rules: &AccessRules) -> String {
     access_file(name, rules)["version"].as_str().unwrap_or_default().to_owned()
 }
 
-pub(super) fn api_volume() -> Value {
-    json!({ "name": API_VOLUME, "projected": { "sources": [
-        { "serviceAccountToken": { "path": "token", "expirationSeconds": 3600 } },
-        { "configMap": { "name": "kube-root-ca.crt", "items": [{ "key": "ca.crt", "path": "ca.crt" }] } },
-    ] } })
+pub(super) fn api_volume() -> Volume {
+    let token = ServiceAccountTokenProjection {
+        path: "token".into(),
+        expiration_seconds: Some(3600),
+        ..Default::default()
+    };
+    let ca = ConfigMapProjection {
+        name: "kube-root-ca.crt".into(),
+        items: only_ca_certificate(),
+        ..Default::default()
+    };
+    Volume { projected: Some(token_and_config_map(token, ca)), ..volume(API_VOLUME) }
+}
+
+pub(super) fn token_and_config_map(
+    token: ServiceAccountTokenProjection,
+    config_map: ConfigMapProjection,
+) -> ProjectedVolumeSource {
+    let sources = vec![
+        VolumeProjection { service_account_token: Some(token), ..Default::default() },
+        VolumeProjection { config_map: Some(config_map), ..Default::default() },
+    ];
+    ProjectedVolumeSource { sources: Some(sources), ..Default::default() }
 }
 
 /// The DNS names that remote clients dial, which every member's certificate must have.
@@ -69,19 +97,31 @@ pub(crate) fn client_hosts(desired: &Desired) -> Vec<String> {
 
 /// The ConfigMap with the log's address, its CA bundle and the proxy's image, for one namespace. It has no owner, since an owner must be in the
 /// same namespace.
-pub(crate) fn connection_config_map(desired: &Desired, namespace: &str, bundle: &str, image: &str) -> Value {
+pub(crate) fn connection_config_map(
+    desired: &Desired,
+    namespace: &str,
+    bundle: &str,
+    image: &str,
+) -> ConfigMap {
     let LogRef { namespace: log_namespace, name } = desired.name.log_ref();
-    let mut metadata = json!({
-        "name": desired.name.log_ref().config_map(),
-        "namespace": namespace,
-        "labels": { LABEL_LOG: name, LABEL_LOG_NAMESPACE: log_namespace, LABEL_MANAGED_BY: MANAGED_BY },
-    });
+    let labels =
+        [(LABEL_LOG, name.as_str()), (LABEL_LOG_NAMESPACE, &log_namespace), (LABEL_MANAGED_BY, MANAGED_BY)];
+    let mut metadata = ObjectMeta {
+        name: Some(desired.name.log_ref().config_map()),
+        namespace: Some(namespace.into()),
+        labels: Some(labels.map(|(key, value)| (key.into(), value.into())).into()),
+        ..ObjectMeta::default()
+    };
     // The labels of one tenant must not appear in the namespace of another.
     if namespace == log_namespace {
-        super::metadata::add_custom_metadata(&mut metadata, &desired.metadata);
+        add_custom_metadata(&mut metadata, &desired.metadata);
     }
-    let data = json!({ "endpoint": desired.name.client_endpoint(), "ca.crt": bundle, "image": image });
-    json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data })
+    let data = [
+        ("endpoint".into(), desired.name.client_endpoint()),
+        ("ca.crt".into(), bundle.into()),
+        ("image".into(), image.into()),
+    ];
+    ConfigMap { metadata, data: Some(data.into()), ..ConfigMap::default() }
 }
 
 /// The Service for clients outside Kubernetes, if the spec has one.
@@ -89,46 +129,50 @@ pub(super) fn external_service(desired: &Desired) -> Option<Object> {
     let ExternalService { kind, dns_names: _, source_ranges, annotations } =
         desired.access.as_ref()?.external.as_ref()?;
     let name = desired.name.external_service();
-    let port = json!({ "name": "client", "port": PORT_CLIENT, "targetPort": PORT_CLIENT, "protocol": "TCP" });
-    let mut value = json!({
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": metadata(desired, &name, "external"),
-        "spec": { "type": kind, "selector": selector(&desired.name), "ports": [port] },
-    });
-    if desired.has_application() {
-        // The readiness of such a pod includes that of its application.
-        value["spec"]["publishNotReadyAddresses"] = true.into();
-        value["spec"]["selector"][LABEL_SERVING] = "true".into();
-    }
-    if !source_ranges.is_empty() {
-        value["spec"]["loadBalancerSourceRanges"] = json!(source_ranges);
-    }
+    let mut metadata = metadata(desired, &name, "external");
     for (key, text) in annotations.iter().filter(|(key, _)| !key.starts_with("synod.dev/")) {
-        value["metadata"]["annotations"][key] = text.clone().into();
+        annotate(&mut metadata, key, text);
     }
-    Some(Object::with_content_hash(Kind::Service, name, value))
+    let mut selector = selector(&desired.name);
+    // The readiness of a pod includes that of its application, so a label says whether its member serves.
+    if desired.has_application() {
+        selector.insert(LABEL_SERVING.into(), "true".into());
+    }
+    let spec = ServiceSpec {
+        type_: Some(<&str>::from(kind).into()),
+        selector: Some(selector),
+        ports: Some(vec![service_port("client", PORT_CLIENT)]),
+        publish_not_ready_addresses: desired.has_application().then_some(true),
+        load_balancer_source_ranges: (!source_ranges.is_empty()).then(|| source_ranges.clone()),
+        ..ServiceSpec::default()
+    };
+    Some(Object::with_content_hash(Kind::Service, name, Service { metadata, spec: Some(spec), status: None }))
 }
 
 /// The NetworkPolicy rule for the client port; `None` if it has no clients. Where the spec does not say from which namespaces
 /// they come, it admits everyone.
-pub(super) fn ingress_rule(rules: &AccessRules) -> Option<Value> {
-    let mut rule = json!({ "ports": [{ "protocol": "TCP", "port": PORT_CLIENT }] });
+pub(super) fn ingress_rule(rules: &AccessRules) -> Option<NetworkPolicyIngressRule> {
+    let mut rule = NetworkPolicyIngressRule { from: None, ports: tcp_ports([PORT_CLIENT]) };
     if rules.external.is_none() && rules.issuers.is_empty() {
         rules.namespaces.first()?;
-        let granted =
-            json!({ "key": "kubernetes.io/metadata.name", "operator": "In", "values": rules.namespaces });
-        rule["from"] = json!([{ "namespaceSelector": { "matchExpressions": [granted] } }]);
+        let granted = LabelSelectorRequirement {
+            key: "kubernetes.io/metadata.name".into(),
+            operator: "In".into(),
+            values: Some(rules.namespaces.iter().cloned().collect()),
+        };
+        let namespaces = LabelSelector { match_expressions: Some(vec![granted]), match_labels: None };
+        rule.from =
+            Some(vec![NetworkPolicyPeer { namespace_selector: Some(namespaces), ..Default::default() }]);
     }
     Some(rule)
 }
 
 /// The default NetworkPolicy rule by which members fetch the issuers' keys.
-pub(super) fn egress_rule(rules: &AccessRules) -> Value {
+pub(super) fn egress_rule(rules: &AccessRules) -> NetworkPolicyEgressRule {
     let port_of = |Issuer { issuer, jwks_url, .. }: &Issuer| {
         jwks_url.as_ref().unwrap_or(issuer).parse::<tonic::transport::Uri>().ok()?.port_u16()
     };
     let ports: std::collections::BTreeSet<u16> =
         rules.issuers.iter().filter_map(port_of).chain(API_SERVER_PORTS).collect();
-    json!({ "ports": tcp_ports(ports) })
+    NetworkPolicyEgressRule { to: None, ports: tcp_ports(ports) }
 }

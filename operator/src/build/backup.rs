@@ -3,9 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use k8s_openapi::api::core::v1::{SecretVolumeSource, Volume, VolumeMount};
+use k8s_openapi::api::networking::v1::{IPBlock, NetworkPolicyEgressRule, NetworkPolicyPeer};
 use serde_json::{Value, json};
 
-use super::{content_hash, tcp_ports};
+use super::content_hash;
+use super::parts::{only_ca_certificate, read_only_mount, tcp_ports, volume};
 use crate::model::backup::{ArchiveLocation, SecretPurpose};
 use crate::validate::{BackupPolicy, Desired};
 
@@ -52,25 +55,30 @@ pub fn backup_version(policy: &BackupPolicy) -> String {
 }
 
 /// The volume and the sidecar's mount for each Secret of the stores.
-pub(super) fn secret_volumes(desired: &Desired) -> Vec<(Value, Value)> {
+pub(super) fn secret_volumes(desired: &Desired) -> Vec<(Volume, VolumeMount)> {
     let secrets: BTreeSet<_> = desired.archive_locations().flat_map(ArchiveLocation::secrets).collect();
-    let volume = |(purpose, secret): (SecretPurpose, &str)| {
+    let volume_and_mount = |(purpose, secret): (SecretPurpose, &str)| {
         // The name of a Secret may be too long for a volume.
         let name = format!("synod-{}-{}", <&str>::from(purpose), content_hash(&secret.into()));
-        // Optional: a missing Secret stops the backup, but must not keep a voter from starting.
-        let mut source = json!({ "secretName": secret, "defaultMode": 0o440, "optional": true });
-        if purpose == SecretPurpose::Ca {
-            // Such a Secret often has the server's key too.
-            source["items"] = json!([{ "key": "ca.crt", "path": "ca.crt" }]);
-        }
-        let mount = json!({ "name": name, "mountPath": purpose.mount_path(secret), "readOnly": true });
-        (json!({ "name": name, "secret": source }), mount)
+        let source = SecretVolumeSource {
+            secret_name: Some(secret.into()),
+            default_mode: Some(0o440),
+            // A missing Secret stops the backup, but must not keep a voter from starting.
+            optional: Some(true),
+            // The Secret of a CA often has the server's key too.
+            items: only_ca_certificate().filter(|_| purpose == SecretPurpose::Ca),
+            ..SecretVolumeSource::default()
+        };
+        (
+            Volume { secret: Some(source), ..volume(&name) },
+            read_only_mount(&name, &purpose.mount_path(secret)),
+        )
     };
-    secrets.into_iter().map(volume).collect()
+    secrets.into_iter().map(volume_and_mount).collect()
 }
 
 /// The default NetworkPolicy rules by which members reach the stores.
-pub(super) fn egress_rules(desired: &Desired) -> Vec<Value> {
+pub(super) fn egress_rules(desired: &Desired) -> Vec<NetworkPolicyEgressRule> {
     let mut ports: BTreeSet<u16> = desired.archive_locations().map(store_port).collect();
     let mut rules = Vec::new();
     // On Azure, the Secret may name only the account.
@@ -81,11 +89,13 @@ pub(super) fn egress_rules(desired: &Desired) -> Vec<Value> {
         // The token services of AWS and Azure.
         ports.insert(443);
         // The second range has the IPv6 addresses of EC2's metadata service and of the agent of EKS Pod Identity.
-        let link_local =
-            json!([{ "ipBlock": { "cidr": "169.254.0.0/16" } }, { "ipBlock": { "cidr": "fd00:ec2::/64" } }]);
-        rules.push(json!({ "to": link_local, "ports": tcp_ports(METADATA_PORTS) }));
+        let link_local = ["169.254.0.0/16", "fd00:ec2::/64"].map(|cidr| NetworkPolicyPeer {
+            ip_block: Some(IPBlock { cidr: cidr.into(), except: None }),
+            ..NetworkPolicyPeer::default()
+        });
+        rules.push(NetworkPolicyEgressRule { to: Some(link_local.into()), ports: tcp_ports(METADATA_PORTS) });
     }
-    rules.extend((!ports.is_empty()).then(|| json!({ "ports": tcp_ports(ports) })));
+    rules.extend((!ports.is_empty()).then(|| NetworkPolicyEgressRule { to: None, ports: tcp_ports(ports) }));
     rules
 }
 

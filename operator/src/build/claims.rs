@@ -2,12 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{
+    PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements,
+};
 use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::content_hash;
-use super::metadata::{metadata_patch, pvc_template_metadata};
+use super::metadata::{annotate, metadata_patch, pvc_template_metadata};
+use super::parts::{quantities, words};
 use crate::crd::{RawObject, Storage};
 use crate::model::names::{ANNOTATION_APPLIED, ANNOTATION_STORAGE, LABEL_CLUSTER};
 use crate::model::observation::{PvcTemplate, StorageChange};
@@ -31,14 +34,17 @@ pub(crate) fn live_names(live: &PvcTemplate) -> BTreeSet<String> {
 pub(super) fn templates(desired: &Desired, existing: Option<&PvcTemplate>) -> Vec<Value> {
     let PvcTemplate { size, storage_class, metadata, application } =
         existing.cloned().unwrap_or_else(|| from_spec(desired));
-    let mut spec =
-        json!({ "accessModes": ["ReadWriteOnce"], "resources": { "requests": { "storage": size } } });
-    if let Some(class) = storage_class {
-        spec["storageClassName"] = class.into();
-    }
-    let own =
-        json!({ "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": metadata, "spec": spec });
-    std::iter::once(own).chain(application).collect()
+    let spec = PersistentVolumeClaimSpec {
+        access_modes: words(&["ReadWriteOnce"]),
+        resources: Some(VolumeResourceRequirements {
+            requests: quantities(&[("storage", &size)]),
+            limits: None,
+        }),
+        storage_class_name: storage_class,
+        ..PersistentVolumeClaimSpec::default()
+    };
+    let own = PersistentVolumeClaim { metadata, spec: Some(spec), status: None };
+    std::iter::once(json!(own)).chain(application).collect()
 }
 
 fn from_spec(desired: &Desired) -> PvcTemplate {
@@ -53,7 +59,7 @@ fn from_spec(desired: &Desired) -> PvcTemplate {
         auto_grow: _,
     } = &desired.spec.storage;
     let mut metadata = pvc_template_metadata(desired);
-    metadata["annotations"][ANNOTATION_STORAGE] = storage_record(desired).into();
+    annotate(&mut metadata, ANNOTATION_STORAGE, storage_record(desired));
     let application =
         desired.spec.volume_claim_templates.iter().map(|claim| application_template(desired, claim));
     PvcTemplate {
@@ -98,8 +104,7 @@ pub(crate) fn are_templates_outdated(desired: &Desired, live: &PvcTemplate) -> b
 
 /// Whether a StatefulSet creates the members' PVCs without some label or annotation of the spec.
 pub(crate) fn is_metadata_outdated(desired: &Desired, live: &PvcTemplate) -> bool {
-    let live = serde_json::from_value(live.metadata.clone()).unwrap_or_default();
-    metadata_patch(&pvc_template_metadata(desired), &live).is_some()
+    metadata_patch(&pvc_template_metadata(desired), &live.metadata).is_some()
 }
 
 /// The value of [`ANNOTATION_STORAGE`].
@@ -147,9 +152,9 @@ pub(crate) fn ordinal_if_outdated(desired: &Desired, pvc: &PersistentVolumeClaim
 /// The merge patch for the metadata of a member's PVC; `None` if it is up to date.
 pub(crate) fn pvc_patch(desired: &Desired, pvc: &PersistentVolumeClaim) -> Option<Value> {
     let mut wanted = pvc_template_metadata(desired);
-    wanted["labels"][LABEL_CLUSTER] = desired.name.name.clone().into();
+    wanted.labels.get_or_insert_default().insert(LABEL_CLUSTER.into(), desired.name.name.clone());
     if !desired.is_invalid(Part::Storage) && storage_change(desired, pvc).is_none() {
-        wanted["annotations"][ANNOTATION_STORAGE] = storage_record(desired).into();
+        annotate(&mut wanted, ANNOTATION_STORAGE, storage_record(desired));
     }
     metadata_patch(&wanted, &pvc.metadata)
 }

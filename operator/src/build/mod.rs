@@ -1,25 +1,33 @@
 //! Builds the desired objects from a validated spec. Pure: it has no client, only data in and data out.
 //!
-//! Objects are raw JSON, as server-side apply needs them: a field that is not named is not owned, and a pod
-//! template keeps fields that this operator's types do not know. Each struct of the spec is destructured
-//! without `..`, so that a new field cannot be forgotten here.
+//! What the operator contributes is built from the types of k8s-openapi, which leave out every unset field, as server-side
+//! apply needs. What a user wrote, such as the pod template, is merged in as raw JSON, so that it keeps the fields that these
+//! types do not know. Each struct of the spec is destructured without `..`, so that a new field cannot be forgotten here.
 
 mod access;
 mod backup;
 pub(crate) mod claims;
 mod metadata;
+mod parts;
 mod pod;
 mod pod_names;
 pub mod proxy;
 mod services;
+mod sidecar;
 mod workload;
 
 #[cfg(test)]
 mod tests;
 
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
+use kube::Resource;
+use serde::Serialize;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
+use crate::crd::PaxosCluster;
 use crate::model::names::{ANNOTATION_APPLIED, ClusterName, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
 use crate::validate::Desired;
 
@@ -28,7 +36,7 @@ pub(crate) use access::{client_hosts, connection_config_map};
 pub use backup::backup_version;
 pub(crate) use metadata::{metadata, metadata_patch};
 pub use pod::template_adjustments;
-pub(crate) use pod::{UID, socket_mount};
+pub(crate) use sidecar::{UID, socket_mount};
 pub(crate) use workload::update_strategy;
 pub use workload::{disruption_budget, stateful_set};
 
@@ -63,7 +71,8 @@ pub struct Object {
 impl Object {
     /// Stores the hash of an object's content in an annotation, so that a later reconcile can tell without a
     /// write that nothing has changed.
-    pub(crate) fn with_content_hash(kind: Kind, name: String, mut value: Value) -> Object {
+    pub(crate) fn with_content_hash(kind: Kind, name: String, object: impl Serialize) -> Object {
+        let mut value = json!(object);
         let hash = content_hash(&value);
         value["metadata"]["annotations"][ANNOTATION_APPLIED] = Value::String(hash);
         Object { kind, name, value }
@@ -123,33 +132,28 @@ pub fn provisioned_ordinal_count(desired: &Desired, size: u32) -> u32 {
 }
 
 /// The owner reference, which lets Kubernetes delete an object with its PaxosCluster.
-pub(crate) fn owner_reference(name: &ClusterName) -> Value {
-    json!({
-        "apiVersion": "synod.dev/v1alpha1",
-        "kind": "PaxosCluster",
-        "name": name.name,
-        "uid": name.uid,
-        "controller": true,
-        "blockOwnerDeletion": true,
-    })
+pub(crate) fn owner_reference(name: &ClusterName) -> OwnerReference {
+    OwnerReference {
+        api_version: PaxosCluster::api_version(&()).into(),
+        kind: PaxosCluster::kind(&()).into(),
+        name: name.name.clone(),
+        uid: name.uid.clone(),
+        controller: Some(true),
+        block_owner_deletion: Some(true),
+    }
 }
 
 /// Labels of everything that belongs to a cluster.
-pub(crate) fn labels(name: &ClusterName, component: &str) -> Map<String, Value> {
+pub(crate) fn labels(name: &ClusterName, component: &str) -> BTreeMap<String, String> {
     let mut labels = selector(name);
     labels.insert("app.kubernetes.io/name".into(), "synod".into());
-    labels.insert("app.kubernetes.io/instance".into(), name.name.clone().into());
+    labels.insert("app.kubernetes.io/instance".into(), name.name.clone());
     labels.insert("app.kubernetes.io/component".into(), component.into());
     labels.insert(LABEL_MANAGED_BY.into(), MANAGED_BY.into());
     labels
 }
 
 /// The only label by which pods are selected: users may change the others.
-pub(crate) fn selector(name: &ClusterName) -> Map<String, Value> {
-    Map::from_iter([(LABEL_CLUSTER.to_owned(), Value::String(name.name.clone()))])
-}
-
-/// The `ports` of a NetworkPolicy rule.
-fn tcp_ports(ports: impl IntoIterator<Item = u16>) -> Value {
-    ports.into_iter().map(|port| json!({ "protocol": "TCP", "port": port })).collect()
+pub(crate) fn selector(name: &ClusterName) -> BTreeMap<String, String> {
+    BTreeMap::from([(LABEL_CLUSTER.to_owned(), name.name.clone())])
 }

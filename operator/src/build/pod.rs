@@ -7,30 +7,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use k8s_openapi::api::core::v1::{PodAffinityTerm, PodAntiAffinity, WeightedPodAffinityTerm};
 use serde_json::{Map, Value, json};
 
-use crate::crd::{PodSecurity, PodTemplate, Resources, Socket, Tls, TlsMode, Tracing};
+use crate::crd::{PodSecurity, Socket};
 use crate::model::names::{
-    ANNOTATION_NAMESPACE, CONFIG_VOLUME, CONTAINER, LABEL_CLUSTER, LABEL_SERVING, LABEL_ZONE, PORT_ADMIN,
-    PORT_CLIENT, PORT_HEALTH, PORT_LOOPBACK, PORT_PEER, PVC,
+    ANNOTATION_NAMESPACE, LABEL_CLUSTER, LABEL_SERVING, LABEL_ZONE, PORT_LOOPBACK, PVC,
 };
-use crate::validate::{DEFAULT_MEMORY_REQUEST_MIB, Desired};
+use crate::validate::Desired;
 
-use super::access::{ACCESS_FILE, API_DIR, API_VOLUME, api_volume};
-use super::backup::{BACKUP_FILE, secret_volumes};
+use super::parts::{default_seccomp, matching};
+use super::sidecar::{
+    self, PodInputs, SOCKET_PATH, SOCKET_VOLUME, UID, loopback_variables, socket_mount, socket_variables,
+};
 use super::{labels, pod_names as names, selector};
 
-pub(super) const SOCKET_VOLUME: &str = "synod-socket";
-const TLS_VOLUME: &str = "synod-tls";
-/// An empty volume at the path of the ServiceAccount token. Kubernetes mounts no token in a container that uses this path.
-const NO_TOKEN_VOLUME: &str = "synod-no-token";
-const TOKEN_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-pub(super) const SOCKET_DIR: &str = "/run/synod";
-pub(super) const SOCKET_PATH: &str = "/run/synod/synod.sock";
-/// The socket's path as a gRPC target, in the form that most libraries expect.
-const ENDPOINT: &str = "unix:///run/synod/synod.sock";
-/// User and group id of the sidecar, which no distribution assigns.
-pub(crate) const UID: i64 = 65532;
 /// The grace period of a pod that sets none, in seconds. Source: Kubernetes, `PodSpec`.
 const DEFAULT_GRACE_PERIOD_SECONDS: i64 = 30;
 /// Shortest grace period in seconds: up to 10 for the leadership transfer, and 5 for draining requests.
@@ -38,22 +29,12 @@ const MIN_GRACE_PERIOD_SECONDS: i64 = 15;
 /// Seconds that a member with a backup needs after the application has stopped: 5 for draining, 10 for the last upload.
 const FINAL_UPLOAD_SECONDS: i64 = 15;
 
-/// The parts of the spec that determine a pod.
-pub(super) struct PodInputs<'a> {
-    pub(super) template: Option<&'a PodTemplate>,
-    pub(super) socket: &'a Socket,
-    pub(super) resources: Option<&'a Resources>,
-    pub(super) pod_security: PodSecurity,
-    pub(super) tracing: Option<&'a Tracing>,
-    pub(super) tls: &'a Tls,
-}
-
 /// The pod template of the StatefulSet.
 pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     let mut user = parts.template.cloned().unwrap_or_default();
     names::rename_data_volume(&mut user);
     let mut metadata = object_or_empty(user.get("metadata"));
-    let mut merged = labels(&desired.name, "member");
+    let mut merged = to_json_map(&labels(&desired.name, "member"));
     merged.extend(to_json_map(&desired.metadata.labels));
     merged.extend(object_or_empty(metadata.get("labels")));
     merged.insert(LABEL_CLUSTER.into(), desired.name.name.clone().into());
@@ -73,10 +54,12 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     for container in containers.iter_mut().chain(init.iter_mut()) {
         inject_socket(container, parts.socket);
     }
-    let mut sidecar = sidecar_container(desired, parts);
-    names::yield_port_names(&mut sidecar, containers.iter().chain(&init));
+    let mut sidecar =
+        json!(sidecar::container(desired, parts, &names::port_names(containers.iter().chain(&init))));
+    if let Some(resources) = parts.resources {
+        sidecar["resources"] = resources.clone().into();
+    }
     if !containers.is_empty() {
-        sidecar["restartPolicy"] = "Always".into();
         init.insert(0, sidecar);
         spec.insert("initContainers".into(), init.into());
     } else {
@@ -87,7 +70,7 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     spec.insert("containers".into(), containers.into());
 
     let mut volumes = array_or_empty(spec.get("volumes"));
-    volumes.extend(sidecar_volumes(desired, parts.tls));
+    volumes.extend(sidecar::volumes(desired, parts.tls).iter().map(|volume| json!(volume)));
     spec.insert("volumes".into(), volumes.into());
 
     if parts.pod_security == PodSecurity::Restricted {
@@ -105,7 +88,7 @@ pub(super) fn template(desired: &Desired, parts: &PodInputs<'_>) -> Value {
     set_both_account_fields(&mut spec);
     spec.insert("terminationGracePeriodSeconds".into(), grace_period(desired).into());
     let mut affinity = object_or_empty(spec.get("affinity"));
-    affinity.entry("podAntiAffinity").or_insert_with(|| anti_affinity(desired));
+    affinity.entry("podAntiAffinity").or_insert_with(|| json!(anti_affinity(desired)));
     spec.insert("affinity".into(), affinity.into());
     let mut whole = user;
     whole.insert("metadata".into(), metadata.into());
@@ -128,7 +111,7 @@ fn pod_security_context(desired: &Desired) -> Map<String, Value> {
         context.entry("runAsNonRoot").or_insert(true.into());
         context.entry("runAsUser").or_insert(UID.into());
         context.entry("runAsGroup").or_insert(UID.into());
-        context.entry("seccompProfile").or_insert(json!({ "type": "RuntimeDefault" }));
+        context.entry("seccompProfile").or_insert(json!(default_seccomp()));
     }
     context
 }
@@ -217,48 +200,17 @@ fn mark_safe_to_evict(mut annotations: Map<String, Value>) -> Map<String, Value>
 /// Prefers separate hosts and zones. A required rule would leave a pod whose volume is pinned to a node
 /// pending forever. Spread constraints have no effect on nodes that lack one of their keys, which is the
 /// case wherever there are no zones (docs: design/operator-rules.md, "Placement").
-fn anti_affinity(desired: &Desired) -> Value {
-    let by = |weight: u32, key: &str| {
-        let term = json!({ "topologyKey": key, "labelSelector": { "matchLabels": selector(&desired.name) } });
-        json!({ "weight": weight, "podAffinityTerm": term })
-    };
-    let preferred = [by(100, "kubernetes.io/hostname"), by(50, LABEL_ZONE)];
-    json!({ "preferredDuringSchedulingIgnoredDuringExecution": preferred })
-}
-
-/// The variables by which an application finds the socket.
-pub(super) fn socket_variables() -> [Value; 2] {
-    [
-        json!({ "name": "SYNOD_SOCKET", "value": SOCKET_PATH }),
-        json!({ "name": "SYNOD_ENDPOINT", "value": ENDPOINT }),
-    ]
-}
-
-/// The variables by which an application finds the loopback port of `socket`. `suffix` tells the logs of a pod apart.
-pub(super) fn loopback_variables(port: u16, socket: &str, suffix: &str) -> [Value; 2] {
-    [
-        json!({ "name": format!("SYNOD_LOOPBACK_ADDRESS{suffix}"), "value": format!("127.0.0.1:{port}") }),
-        json!({ "name": format!("SYNOD_LOOPBACK_TOKEN_FILE{suffix}"), "value": format!("{socket}.token") }),
-    ]
-}
-
-/// The variable that makes a sidecar or a proxy open its loopback port.
-pub(super) fn loopback_port_variable(port: u16) -> Value {
-    json!({ "name": "SYNOD_LOOPBACK_PORT", "value": port.to_string() })
-}
-
-/// The pod's zone, by which a proxy finds a member near it. It is empty before Kubernetes 1.35.
-pub(super) fn zone_variable() -> Value {
-    field_variable("SYNOD_ZONE", &format!("metadata.labels['{LABEL_ZONE}']"))
-}
-
-fn field_variable(name: &str, path: &str) -> Value {
-    json!({ "name": name, "valueFrom": { "fieldRef": { "apiVersion": "v1", "fieldPath": path } } })
-}
-
-/// The socket's directory in an application container. Read-only: it can connect to the socket, but not replace it.
-pub(crate) fn socket_mount() -> Value {
-    json!({ "name": SOCKET_VOLUME, "mountPath": SOCKET_DIR, "readOnly": true })
+fn anti_affinity(desired: &Desired) -> PodAntiAffinity {
+    let preferred = [(100, "kubernetes.io/hostname"), (50, LABEL_ZONE)].map(|(weight, key)| {
+        let label_selector = matching(selector(&desired.name));
+        let pod_affinity_term =
+            PodAffinityTerm { topology_key: key.into(), label_selector, ..Default::default() };
+        WeightedPodAffinityTerm { weight, pod_affinity_term }
+    });
+    PodAntiAffinity {
+        preferred_during_scheduling_ignored_during_execution: Some(preferred.into()),
+        ..PodAntiAffinity::default()
+    }
 }
 
 /// Mounts the socket in an application container.
@@ -271,174 +223,14 @@ fn inject_socket(container: &mut Value, socket: &Socket) {
     env.reverse();
     env.retain(|variable| names.insert(variable["name"].to_string()));
     env.reverse();
-    env.extend(socket_variables());
+    env.extend(socket_variables().map(|variable| json!(variable)));
     if socket.loopback {
-        env.extend(loopback_variables(PORT_LOOPBACK, SOCKET_PATH, ""));
+        env.extend(loopback_variables(PORT_LOOPBACK, SOCKET_PATH, "").map(|variable| json!(variable)));
     }
     container.insert("env".into(), env.into());
     let mut mounts = array_or_empty(container.get("volumeMounts"));
-    mounts.push(socket_mount());
+    mounts.push(json!(socket_mount()));
     container.insert("volumeMounts".into(), mounts.into());
-}
-
-fn sidecar_volumes(desired: &Desired, tls: &Tls) -> Vec<Value> {
-    let mut volumes = vec![
-        json!({ "name": SOCKET_VOLUME, "emptyDir": {} }),
-        json!({ "name": CONFIG_VOLUME, "configMap": { "name": desired.name.config_map() } }),
-    ];
-    if let Some(secret) = tls_secret(desired, tls) {
-        volumes.push(json!({ "name": TLS_VOLUME, "secret": { "secretName": secret, "defaultMode": 0o440 } }));
-    }
-    if desired.has_application() {
-        // Unlike an emptyDir, this kind of volume does not hold up a drain.
-        volumes.push(json!({ "name": NO_TOKEN_VOLUME, "downwardAPI": { "defaultMode": 0o444 } }));
-    }
-    volumes.extend(desired.access.as_ref().map(|_| api_volume()));
-    volumes.extend(secret_volumes(desired).into_iter().map(|(volume, _)| volume));
-    volumes
-}
-
-/// The Secret with the certificates that the pods mount.
-fn tls_secret(desired: &Desired, tls: &Tls) -> Option<String> {
-    let Tls { mode, secret_name, operator_secret_name: _ } = tls;
-    match mode {
-        TlsMode::Managed => Some(desired.name.tls_secret()),
-        TlsMode::Provided => secret_name.clone(),
-        TlsMode::Disabled => None,
-    }
-}
-
-fn sidecar_mounts(desired: &Desired, parts: &PodInputs<'_>) -> Vec<Value> {
-    let mut mounts = vec![
-        json!({ "name": PVC, "mountPath": "/data" }),
-        json!({ "name": SOCKET_VOLUME, "mountPath": SOCKET_DIR }),
-        json!({ "name": CONFIG_VOLUME, "mountPath": "/etc/synod/config", "readOnly": true }),
-    ];
-    if parts.tls.mode != TlsMode::Disabled {
-        mounts.push(json!({ "name": TLS_VOLUME, "mountPath": "/etc/synod/tls", "readOnly": true }));
-    }
-    if desired.access.is_some() {
-        mounts.push(json!({ "name": API_VOLUME, "mountPath": API_DIR, "readOnly": true }));
-    }
-    if desired.has_application() {
-        mounts.push(json!({ "name": NO_TOKEN_VOLUME, "mountPath": TOKEN_DIR, "readOnly": true }));
-    }
-    mounts.extend(secret_volumes(desired).into_iter().map(|(_, mount)| mount));
-    mounts
-}
-
-/// The sidecar's container.
-fn sidecar_container(desired: &Desired, parts: &PodInputs<'_>) -> Value {
-    let probe = |path: &str, period: u32, failures: u32| {
-        json!({
-            "httpGet": { "path": path, "port": PORT_HEALTH, "scheme": "HTTP" },
-            "periodSeconds": period,
-            "timeoutSeconds": 3,
-            "failureThreshold": failures,
-        })
-    };
-    let port = |name: &str, port: u16| json!({ "name": name, "containerPort": port, "protocol": "TCP" });
-    let mut ports = vec![port("peer", PORT_PEER), port("admin", PORT_ADMIN), port("health", PORT_HEALTH)];
-    let mut variables = desired.sidecar.clone();
-    if desired.access.is_some() {
-        ports.push(port("client", PORT_CLIENT));
-        variables.push(("SYNOD_CLIENT_LISTEN", format!("[::]:{PORT_CLIENT}")));
-        variables.push(("SYNOD_ACCESS_FILE", format!("/etc/synod/config/{ACCESS_FILE}")));
-    }
-    if desired.archive_locations().next().is_some() {
-        variables.push(("SYNOD_BACKUP_FILE", format!("/etc/synod/config/{BACKUP_FILE}")));
-    }
-    let resources = match parts.resources {
-        Some(resources) => Value::Object(resources.clone()),
-        None => json!({ "requests": { "cpu": "50m", "memory": format!("{DEFAULT_MEMORY_REQUEST_MIB}Mi") } }),
-    };
-    let mut container = json!({
-        "name": CONTAINER,
-        "image": desired.image,
-        "command": ["synod"],
-        "args": sidecar_arguments(desired, parts.tls),
-        "env": sidecar_environment(parts, &variables),
-        "ports": ports,
-        "volumeMounts": sidecar_mounts(desired, parts),
-        "resources": resources,
-        // Half an hour, because the recovery of a large store must not be interrupted.
-        "startupProbe": probe("/startupz", 1, 1800),
-        "readinessProbe": probe("/readyz", 2, 2),
-        "livenessProbe": probe("/livez", 10, 6),
-        "lifecycle": { "preStop": { "exec": { "command": ["synod", "admin", "prestop"] } } },
-        "securityContext": {
-            "allowPrivilegeEscalation": false,
-            "readOnlyRootFilesystem": true,
-            "capabilities": { "drop": ["ALL"] },
-        },
-    });
-    if parts.pod_security == PodSecurity::Restricted {
-        let context = &mut container["securityContext"];
-        context["runAsNonRoot"] = true.into();
-        context["runAsUser"] = UID.into();
-        context["runAsGroup"] = UID.into();
-        context["seccompProfile"] = json!({ "type": "RuntimeDefault" });
-    }
-    container
-}
-
-fn sidecar_environment(parts: &PodInputs, more: &[(&str, String)]) -> Value {
-    let Socket { mode, allowed_uids, loopback } = parts.socket;
-    // A group would not do: a server that starts as root drops the pod's groups when it switches to its own user.
-    let mode = mode.as_deref().unwrap_or("0666");
-    let mut env = vec![
-        field_variable("POD_NAME", "metadata.name"),
-        field_variable("POD_IP", "status.podIP"),
-        // From the downward API, so that a restored pod has its real namespace.
-        field_variable("SYNOD_NAMESPACE", "metadata.namespace"),
-        zone_variable(),
-        json!({ "name": "SYNOD_SOCKET", "value": SOCKET_PATH }),
-        json!({ "name": "SYNOD_SOCKET_MODE", "value": mode }),
-        json!({ "name": "SYNOD_LOG_FORMAT", "value": "json" }),
-        // With more arenas, glibc keeps twice the memory that the member uses (docs: design/clients.md, "Container memory").
-        json!({ "name": "MALLOC_ARENA_MAX", "value": "1" }),
-        // Larger caches for each thread keep the threads from contending for that arena.
-        json!({ "name": "GLIBC_TUNABLES", "value": "glibc.malloc.tcache_count=64" }),
-    ];
-    if !allowed_uids.is_empty() {
-        // Includes the sidecar's own user, so that its commands work through `kubectl exec`.
-        let own = match parts.pod_security {
-            PodSecurity::Restricted => UID.to_string(),
-            PodSecurity::Platform => "self".to_owned(),
-        };
-        let others = allowed_uids.iter().map(ToString::to_string).filter(|uid| *uid != own);
-        let list: Vec<String> = others.chain([own.clone()]).collect();
-        env.push(json!({ "name": "SYNOD_ALLOWED_UIDS", "value": list.join(",") }));
-    }
-    env.extend(loopback.then(|| loopback_port_variable(PORT_LOOPBACK)));
-    if let Some(Tracing { endpoint }) = parts.tracing {
-        env.push(json!({ "name": "SYNOD_OTLP_ENDPOINT", "value": endpoint }));
-    }
-    env.extend(more.iter().map(|(name, value)| json!({ "name": name, "value": value })));
-    env.into()
-}
-
-/// The arguments for `synod run`.
-fn sidecar_arguments(desired: &Desired, tls: &Tls) -> Vec<String> {
-    let name = &desired.name;
-    let host = format!("$(POD_NAME).{}.{}.svc.{}", name.peer_service(), name.namespace, name.domain);
-    let mut arguments: Vec<String> = vec![
-        "run".into(),
-        "--data-dir=/data".into(),
-        format!("--socket={SOCKET_PATH}"),
-        format!("--peer-listen=[::]:{PORT_PEER}"),
-        format!("--admin-listen=[::]:{PORT_ADMIN}"),
-        format!("--health-listen=[::]:{PORT_HEALTH}"),
-        "--name=$(POD_NAME)".into(),
-        format!("--advertise={host}:{PORT_PEER}"),
-        "--peers-file=/etc/synod/config/peers".into(),
-    ];
-    // Without certificates, the sidecar requires an explicit confirmation.
-    arguments.push(match tls.mode {
-        TlsMode::Managed | TlsMode::Provided => "--tls-dir=/etc/synod/tls".into(),
-        TlsMode::Disabled => "--insecure".into(),
-    });
-    arguments
 }
 
 fn object_or_empty(value: Option<&Value>) -> Map<String, Value> {

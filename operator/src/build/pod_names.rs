@@ -51,16 +51,10 @@ pub(super) fn rename_data_volume(template: &mut Map<String, Value>) {
     }
 }
 
-/// Prefixes each port of the sidecar whose name the application uses too. A Service, a NetworkPolicy or a PodMonitor of the
-/// application would otherwise also select the sidecar's port.
-pub(super) fn yield_port_names<'a>(sidecar: &mut Value, application: impl Iterator<Item = &'a Value>) {
+/// The names of the ports of the application's containers.
+pub(super) fn port_names<'a>(application: impl Iterator<Item = &'a Value>) -> Vec<&'a str> {
     let ports = application.filter_map(|container| container["ports"].as_array()).flatten();
-    let taken: Vec<&str> = ports.filter_map(|port| port["name"].as_str()).collect();
-    for port in items(sidecar, "ports") {
-        if let Some(name) = port["name"].as_str().filter(|name| taken.contains(name)) {
-            port["name"] = format!("synod-{name}").into();
-        }
-    }
+    ports.filter_map(|port| port["name"].as_str()).collect()
 }
 
 #[cfg(test)]
@@ -81,12 +75,5 @@ mod tests {
         let mut renamed = template("data");
         rename_data_volume(renamed.as_object_mut().unwrap());
         assert_eq!(renamed, template(APPLICATION_DATA_VOLUME));
-    }
-
-    #[test]
-    fn the_application_keeps_its_port_names() {
-        let mut sidecar = json!({ "ports": [{ "name": "admin" }, { "name": "health" }] });
-        yield_port_names(&mut sidecar, [&json!({ "ports": [{ "name": "admin" }] })].into_iter());
-        assert_eq!(sidecar["ports"], json!([{ "name": "synod-admin" }, { "name": "health" }]));
     }
 }

@@ -1,9 +1,16 @@
 //! Adds the proxy to the pod of a remote client. `kubectl synod inject` and the admission policy are both made from these
 //! parts. docs: reference/remote-access.md, "Injection".
 
+use k8s_openapi::api::core::v1::{
+    ConfigMapProjection, Container, EmptyDirVolumeSource, EnvVar, Lifecycle, ResourceRequirements,
+    ServiceAccountTokenProjection, Volume,
+};
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use serde_json::{Value, json};
 
-use super::pod::{
+use super::access::token_and_config_map;
+use super::parts::{hook, mount, quantities, read_only_mount, restricted, variable, volume, words};
+use super::sidecar::{
     SOCKET_DIR, SOCKET_PATH, SOCKET_VOLUME, UID, loopback_port_variable, loopback_variables, socket_mount,
     socket_variables, zone_variable,
 };
@@ -15,7 +22,7 @@ const CREDENTIALS_DIR: &str = "/etc/synod/credentials";
 /// The variable that names the log of a proxy, and so marks a container as one.
 const LOG_VARIABLE: &str = "SYNOD_PAXOS_CLUSTER";
 /// Lifetime of the token in seconds. The kubelet replaces it after 80% of that.
-const TOKEN_LIFETIME_SECONDS: u32 = 3600;
+const TOKEN_LIFETIME_SECONDS: i64 = 3600;
 
 /// The proxy's CPU limit, if all of the application's containers have one: a ResourceQuota may require that. Otherwise it has
 /// none, because throttling adds latency.
@@ -56,11 +63,11 @@ impl Proxy {
     }
 
     /// The variables of the application's containers.
-    pub(crate) fn variables(&self) -> Vec<Value> {
+    pub(crate) fn variables(&self) -> Vec<EnvVar> {
         let (socket, suffix) = (self.socket_path(), self.variable_suffix());
         let mut variables = match self.alias {
             None => socket_variables().into(),
-            Some(_) => vec![json!({ "name": format!("SYNOD_SOCKET{suffix}"), "value": socket })],
+            Some(_) => vec![variable(format!("SYNOD_SOCKET{suffix}"), &socket)],
         };
         if let Some(port) = self.loopback_port {
             variables.extend(loopback_variables(port, &socket, &suffix));
@@ -69,60 +76,72 @@ impl Proxy {
     }
 
     /// The variable of the proxy's own container that opens the loopback port, if it has one.
-    pub(crate) fn port_variable(&self) -> Option<Value> {
+    pub(crate) fn port_variable(&self) -> Option<EnvVar> {
         self.loopback_port.map(loopback_port_variable)
     }
 
     /// The ConfigMap is optional, so that the pod starts without it and its requests fail with the cause.
-    pub(crate) fn credentials_volume(&self) -> Value {
-        let token = json!({ "path": "token", "audience": self.log.audience(), "expirationSeconds": TOKEN_LIFETIME_SECONDS });
-        json!({ "name": self.with_alias(CREDENTIALS_VOLUME), "projected": { "sources": [
-            { "serviceAccountToken": token },
-            { "configMap": { "name": self.log.config_map(), "optional": true } },
-        ] } })
+    pub(crate) fn credentials_volume(&self) -> Volume {
+        let token = ServiceAccountTokenProjection {
+            path: "token".into(),
+            audience: Some(self.log.audience()),
+            expiration_seconds: Some(TOKEN_LIFETIME_SECONDS),
+            ..Default::default()
+        };
+        let connection =
+            ConfigMapProjection { name: self.log.config_map(), optional: Some(true), ..Default::default() };
+        Volume {
+            projected: Some(token_and_config_map(token, connection)),
+            ..volume(&self.with_alias(CREDENTIALS_VOLUME))
+        }
     }
 
     /// A native sidecar: it starts before the application, stops after it, and lets a Job complete. It runs as the pod's user,
     /// who owns the token.
-    pub(crate) fn container(&self, image: &str) -> Value {
-        let variable = |name: &str, value: String| json!({ "name": name, "value": value });
-        json!({
-            "name": self.with_alias(CONTAINER),
-            "image": image,
-            "restartPolicy": "Always",
-            "command": ["synod", "proxy"],
-            "env": [
-                variable(LOG_VARIABLE, self.log.to_string()),
-                variable("SYNOD_SOCKET", self.socket_path()),
-                // The pod's containers may run as any user, and nobody else can reach the directory.
-                variable("SYNOD_SOCKET_MODE", "0666".into()),
-                variable("SYNOD_ENDPOINT_FILE", format!("{CREDENTIALS_DIR}/endpoint")),
-                variable("SYNOD_CA_FILE", format!("{CREDENTIALS_DIR}/ca.crt")),
-                variable("SYNOD_TOKEN_FILE", format!("{CREDENTIALS_DIR}/token")),
-                variable("SYNOD_LOG_FORMAT", "json".into()),
-                zone_variable(),
-            ],
-            "volumeMounts": [
-                { "name": SOCKET_VOLUME, "mountPath": SOCKET_DIR },
-                { "name": self.with_alias(CREDENTIALS_VOLUME), "mountPath": CREDENTIALS_DIR, "readOnly": true },
-            ],
+    pub(crate) fn container(&self, image: &str) -> Container {
+        let env = vec![
+            variable(LOG_VARIABLE, self.log.to_string()),
+            variable("SYNOD_SOCKET", self.socket_path()),
+            // The pod's containers may run as any user, and nobody else can reach the directory.
+            variable("SYNOD_SOCKET_MODE", "0666"),
+            variable("SYNOD_ENDPOINT_FILE", format!("{CREDENTIALS_DIR}/endpoint")),
+            variable("SYNOD_CA_FILE", format!("{CREDENTIALS_DIR}/ca.crt")),
+            variable("SYNOD_TOKEN_FILE", format!("{CREDENTIALS_DIR}/token")),
+            variable("SYNOD_LOG_FORMAT", "json"),
+            zone_variable(),
+        ];
+        let credentials = read_only_mount(&self.with_alias(CREDENTIALS_VOLUME), CREDENTIALS_DIR);
+        Container {
+            name: self.with_alias(CONTAINER),
+            image: Some(image.into()),
+            restart_policy: Some("Always".into()),
+            command: words(&["synod", "proxy"]),
+            env: Some(env),
+            volume_mounts: Some(vec![mount(SOCKET_VOLUME, SOCKET_DIR), credentials]),
             // Holds the next container until the socket exists, without the delay of a probe's period.
-            "lifecycle": { "postStart": { "exec": { "command": ["synod", "proxy", "--wait"] } } },
-            "resources": { "requests": { "cpu": "10m", "memory": "16Mi" }, "limits": { "memory": "128Mi" } },
-            "securityContext": {
-                "allowPrivilegeEscalation": false,
-                "readOnlyRootFilesystem": true,
-                "capabilities": { "drop": ["ALL"] },
-                "runAsNonRoot": true,
-                "seccompProfile": { "type": "RuntimeDefault" },
-            },
-        })
+            lifecycle: Some(Lifecycle {
+                post_start: hook(&["synod", "proxy", "--wait"]),
+                ..Lifecycle::default()
+            }),
+            resources: Some(ResourceRequirements {
+                requests: quantities(&[("cpu", "10m"), ("memory", "16Mi")]),
+                limits: quantities(&[("memory", "128Mi")]),
+                claims: None,
+            }),
+            security_context: Some(restricted()),
+            ..Container::default()
+        }
     }
 }
 
 /// In memory, because the cluster autoscaler does not evict a pod with an `emptyDir` on disk.
-pub(crate) fn socket_volume() -> Value {
-    json!({ "name": SOCKET_VOLUME, "emptyDir": { "medium": "Memory", "sizeLimit": "1Mi" } })
+pub(crate) fn socket_volume() -> Volume {
+    let in_memory = EmptyDirVolumeSource {
+        medium: Some("Memory".into()),
+        size_limit: Some(Quantity("1Mi".into())),
+        ..Default::default()
+    };
+    Volume { empty_dir: Some(in_memory), ..volume(SOCKET_VOLUME) }
 }
 
 /// Adds the proxies to a pod's `spec`, in place of those that it has.
@@ -138,12 +157,13 @@ pub fn inject(spec: &mut Value, proxies: &[Proxy], image: &str) -> Result<(), St
     }
     remove_proxies(spec)?;
     let is_root_pod = spec["securityContext"]["runAsUser"] == 0;
-    let variables: Vec<Value> = proxies.iter().flat_map(Proxy::variables).collect();
+    let variables: Vec<Value> =
+        proxies.iter().flat_map(Proxy::variables).map(|variable| json!(variable)).collect();
     let has_cpu_limits =
         list(spec, "containers")?.iter().all(|container| !container["resources"]["limits"]["cpu"].is_null());
-    let mut containers: Vec<Value> = proxies.iter().map(|proxy| proxy.container(image)).collect();
+    let mut containers: Vec<Value> = proxies.iter().map(|proxy| json!(proxy.container(image))).collect();
     for (container, proxy) in containers.iter_mut().zip(proxies) {
-        list(container, "env")?.extend(proxy.port_variable());
+        list(container, "env")?.extend(proxy.port_variable().map(|variable| json!(variable)));
         if is_root_pod {
             container["securityContext"]["runAsUser"] = UID.into();
         }
@@ -170,19 +190,19 @@ pub fn inject(spec: &mut Value, proxies: &[Proxy], image: &str) -> Result<(), St
                     "container {name} mounts a volume at {SOCKET_DIR}, where the socket goes: move it"
                 ));
             }
-            mounts.push(socket_mount());
+            mounts.push(json!(socket_mount()));
         }
     }
     list(spec, "initContainers")?.splice(0..0, containers);
     let volumes = list(spec, "volumes")?;
     for volume in [socket_volume()].into_iter().chain(proxies.iter().map(Proxy::credentials_volume)) {
-        if volumes.iter().any(|other| other["name"] == volume["name"]) {
+        if volumes.iter().any(|other| other["name"] == volume.name) {
             return Err(format!(
-                "the volume name {} is reserved for the proxy: rename the volume",
-                volume["name"]
+                "the volume name {:?} is reserved for the proxy: rename the volume",
+                volume.name
             ));
         }
-        volumes.push(volume);
+        volumes.push(json!(volume));
     }
     Ok(())
 }

@@ -1,12 +1,20 @@
 //! The Services, the peers' addresses and the network policy.
 
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::{ConfigMap, Service, ServiceSpec};
+use k8s_openapi::api::networking::v1::{
+    NetworkPolicy, NetworkPolicyEgressRule, NetworkPolicyIngressRule, NetworkPolicyPeer, NetworkPolicySpec,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use serde_json::{Value, json};
 
-use crate::crd::{AppNetworkPolicy, ClientService, Tracing};
+use crate::crd::{AppNetworkPolicy, ClientService, RawObject, Tracing};
 use crate::model::names::{PORT_ADMIN, PORT_CLIENT, PORT_HEALTH, PORT_PEER};
 use crate::validate::Desired;
 
-use super::{Kind, Object, access, backup, metadata, selector, tcp_ports};
+use super::parts::{matching, policy_port, service_port, tcp_ports, words};
+use super::{Kind, Object, access, backup, metadata, selector};
 
 /// The addresses of the pods that are expected, one per line, the access file and the backup file. The members reread
 /// all of them.
@@ -16,14 +24,9 @@ pub(super) fn config_map(desired: &Desired, size: u32) -> Object {
     let is_standby = desired.restore.as_ref().is_some_and(|source| source.standby);
     let count = if is_standby { size } else { size.max(desired.replicas) };
     let hosts = (0..count).map(|o| format!("{}:{PORT_PEER}\n", desired.name.host(o)));
-    let mut value = json!({
-        "apiVersion": "v1",
-        "kind": "ConfigMap",
-        "metadata": metadata(desired, &name, "config"),
-        "data": { "peers": hosts.collect::<String>() },
-    });
+    let mut data = BTreeMap::from([("peers".to_owned(), hosts.collect::<String>())]);
     if let Some(rules) = &desired.access {
-        value["data"][access::ACCESS_FILE] = access::access_file(&desired.name, rules).to_string().into();
+        data.insert(access::ACCESS_FILE.into(), access::access_file(&desired.name, rules).to_string());
     }
     if let Some(policy) = &desired.backup {
         let mut file = backup::backup_file(policy);
@@ -34,30 +37,28 @@ pub(super) fn config_map(desired: &Desired, size: u32) -> Object {
             let [source, successor] = [takeover.source, takeover.successor].map(|id| id.to_string());
             file["takeover"] = json!({ "source": source, "successor": successor, "index": takeover.index });
         }
-        value["data"][backup::BACKUP_FILE] = file.to_string().into();
+        data.insert(backup::BACKUP_FILE.into(), file.to_string());
     }
-    Object::with_content_hash(Kind::ConfigMap, name, value)
+    let map =
+        ConfigMap { metadata: metadata(desired, &name, "config"), data: Some(data), ..ConfigMap::default() };
+    Object::with_content_hash(Kind::ConfigMap, name, map)
 }
 
 /// The headless Service, which gives every pod a DNS name as soon as it has an address: members must find
 /// each other before they are ready.
 pub(super) fn peer_service(desired: &Desired) -> Object {
     let name = desired.name.peer_service();
-    let mut ports = vec![("peer", PORT_PEER), ("admin", PORT_ADMIN)];
-    ports.extend(desired.access.as_ref().map(|_| ("client", PORT_CLIENT)));
-    let port = |(name, port)| json!({ "name": name, "port": port, "targetPort": port, "protocol": "TCP" });
-    let value = json!({
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": metadata(desired, &name, "peers"),
-        "spec": {
-            "clusterIP": "None",
-            "publishNotReadyAddresses": true,
-            "selector": selector(&desired.name),
-            "ports": ports.into_iter().map(port).collect::<Vec<_>>(),
-        },
-    });
-    Object::with_content_hash(Kind::Service, name, value)
+    let mut ports = vec![service_port("peer", PORT_PEER), service_port("admin", PORT_ADMIN)];
+    ports.extend(desired.access.as_ref().map(|_| service_port("client", PORT_CLIENT)));
+    let spec = ServiceSpec {
+        cluster_ip: Some("None".into()),
+        publish_not_ready_addresses: Some(true),
+        selector: Some(selector(&desired.name)),
+        ports: Some(ports),
+        ..ServiceSpec::default()
+    };
+    let service = Service { metadata: metadata(desired, &name, "peers"), spec: Some(spec), status: None };
+    Object::with_content_hash(Kind::Service, name, service)
 }
 
 /// The application's own Service, if it has ports.
@@ -76,75 +77,77 @@ pub(super) fn client_service(desired: &Desired) -> Option<Object> {
         })
         .collect();
     let name = desired.name.client_service();
-    let value = json!({
-        "apiVersion": "v1",
-        "kind": "Service",
-        "metadata": metadata(desired, &name, "service"),
-        "spec": { "selector": selector(&desired.name), "ports": ports },
-    });
-    Some(Object::with_content_hash(Kind::Service, name, value))
+    let spec = ServiceSpec { selector: Some(selector(&desired.name)), ..ServiceSpec::default() };
+    let mut service =
+        json!(Service { metadata: metadata(desired, &name, "service"), spec: Some(spec), status: None });
+    service["spec"]["ports"] = ports.into();
+    Some(Object::with_content_hash(Kind::Service, name, service))
 }
 
 /// The ports of DNS servers. Where they run in pods, most network plugins compare the pods' own port, which is 5353
 /// on OpenShift.
-fn dns_ports() -> Value {
-    let port = |port: u16| ["UDP", "TCP"].map(|protocol| json!({ "protocol": protocol, "port": port }));
-    [port(53), port(5353)].concat().into()
+fn dns_rule() -> NetworkPolicyEgressRule {
+    let ports =
+        [53, 5353].into_iter().flat_map(|port| ["UDP", "TCP"].map(|protocol| policy_port(protocol, port)));
+    NetworkPolicyEgressRule { to: None, ports: Some(ports.collect()) }
 }
 
-/// The application's rules, and those for the peers, the operator, remote clients and the health
-/// port. docs: design/operator-rules.md, "Network".
+fn members(desired: &Desired) -> Option<Vec<NetworkPolicyPeer>> {
+    Some(vec![NetworkPolicyPeer { pod_selector: matching(selector(&desired.name)), ..Default::default() }])
+}
+
+/// The rules for the peers, the operator, the health port and remote clients.
+fn own_ingress(desired: &Desired) -> Vec<NetworkPolicyIngressRule> {
+    let operator = NetworkPolicyPeer {
+        namespace_selector: Some(LabelSelector::default()),
+        pod_selector: matching([("app.kubernetes.io/name".into(), "synod-operator".into())].into()),
+        ip_block: None,
+    };
+    let mut rules = vec![
+        NetworkPolicyIngressRule { from: members(desired), ports: tcp_ports([PORT_PEER]) },
+        NetworkPolicyIngressRule { from: Some(vec![operator]), ports: tcp_ports([PORT_ADMIN]) },
+        NetworkPolicyIngressRule { from: None, ports: tcp_ports([PORT_HEALTH]) },
+    ];
+    rules.extend(desired.access.as_ref().and_then(access::ingress_rule));
+    rules
+}
+
+fn user_rules(rules: &[RawObject]) -> Vec<Value> {
+    rules.iter().cloned().map(Value::Object).collect()
+}
+
+/// The application's rules, and those that the members need. docs: design/operator-rules.md, "Network".
 pub(super) fn network_policy(desired: &Desired) -> Option<Object> {
     // With an empty list, only the members and the operator have access.
     let AppNetworkPolicy { app_ingress, app_egress, issuer_egress, backup_egress } =
         desired.spec.network_policy.as_ref()?;
-    let tcp = |port: u16| tcp_ports([port]);
-    let mut ingress: Vec<Value> = app_ingress.iter().cloned().map(Value::Object).collect();
-    ingress.push(json!({
-        "from": [{ "podSelector": { "matchLabels": selector(&desired.name) } }],
-        "ports": tcp(PORT_PEER),
-    }));
-    ingress.push(json!({
-        "from": [{
-            "namespaceSelector": {},
-            "podSelector": { "matchLabels": { "app.kubernetes.io/name": "synod-operator" } },
-        }],
-        "ports": tcp(PORT_ADMIN),
-    }));
-    ingress.push(json!({ "ports": tcp(PORT_HEALTH) }));
-    ingress.extend(desired.access.as_ref().and_then(access::ingress_rule));
     let name = desired.name.name.clone();
-    let mut value = json!({
-        "apiVersion": "networking.k8s.io/v1",
-        "kind": "NetworkPolicy",
-        "metadata": metadata(desired, &name, "network"),
-        "spec": {
-            "podSelector": { "matchLabels": selector(&desired.name) },
-            "policyTypes": ["Ingress"],
-            "ingress": ingress,
-        },
-    });
+    let spec = NetworkPolicySpec {
+        pod_selector: matching(selector(&desired.name)),
+        policy_types: words(if app_egress.is_some() { &["Ingress", "Egress"] } else { &["Ingress"] }),
+        ..NetworkPolicySpec::default()
+    };
+    let mut policy = json!(NetworkPolicy { metadata: metadata(desired, &name, "network"), spec: Some(spec) });
+    let mut ingress = user_rules(app_ingress);
+    ingress.extend(own_ingress(desired).iter().map(|rule| json!(rule)));
+    policy["spec"]["ingress"] = ingress.into();
     if let Some(rules) = app_egress {
-        let mut egress: Vec<Value> = rules.iter().cloned().map(Value::Object).collect();
-        egress.push(json!({
-            "to": [{ "podSelector": { "matchLabels": selector(&desired.name) } }],
-            "ports": tcp(PORT_PEER),
-        }));
-        egress.push(json!({ "ports": dns_ports() }));
+        let mut egress = user_rules(rules);
+        egress.push(json!(NetworkPolicyEgressRule { to: members(desired), ports: tcp_ports([PORT_PEER]) }));
+        egress.push(json!(dns_rule()));
         if let Some(port) = desired.spec.tracing.as_ref().and_then(Tracing::port) {
-            egress.push(json!({ "ports": tcp(port) }));
+            egress.push(json!(NetworkPolicyEgressRule { to: None, ports: tcp_ports([port]) }));
         }
         match (&desired.access, issuer_egress) {
-            (Some(_), Some(rules)) => egress.extend(rules.iter().cloned().map(Value::Object)),
-            (Some(rules), None) => egress.push(access::egress_rule(rules)),
+            (Some(_), Some(rules)) => egress.extend(user_rules(rules)),
+            (Some(rules), None) => egress.push(json!(access::egress_rule(rules))),
             (None, _) => {}
         }
         match backup_egress.as_ref().filter(|_| desired.archive_locations().next().is_some()) {
-            Some(rules) => egress.extend(rules.iter().cloned().map(Value::Object)),
-            None => egress.extend(backup::egress_rules(desired)),
+            Some(rules) => egress.extend(user_rules(rules)),
+            None => egress.extend(backup::egress_rules(desired).iter().map(|rule| json!(rule))),
         }
-        value["spec"]["policyTypes"] = json!(["Ingress", "Egress"]);
-        value["spec"]["egress"] = egress.into();
+        policy["spec"]["egress"] = egress.into();
     }
-    Some(Object::with_content_hash(Kind::NetworkPolicy, name, value))
+    Some(Object::with_content_hash(Kind::NetworkPolicy, name, policy))
 }

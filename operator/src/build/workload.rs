@@ -1,6 +1,13 @@
 //! The StatefulSet and its disruption budget.
 
-use serde_json::{Value, json};
+use k8s_openapi::api::apps::v1::{
+    RollingUpdateStatefulSetStrategy, StatefulSet, StatefulSetPersistentVolumeClaimRetentionPolicy,
+    StatefulSetSpec, StatefulSetUpdateStrategy,
+};
+use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
+use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use serde_json::json;
 
 use crate::crd::{Disruption, Election, PaxosClusterSpec, Reads, Retention};
 use crate::model::names::{
@@ -10,6 +17,9 @@ use crate::model::names::{
 use crate::model::observation::PvcTemplate;
 use crate::validate::Desired;
 
+use super::metadata::annotate;
+use super::parts::words;
+use super::sidecar::PodInputs;
 use super::{Kind, Object, claims, metadata, pod, selector};
 
 /// The StatefulSet at the size that the plan chose. `existing` is the volumeClaimTemplate of an existing StatefulSet: it is
@@ -48,7 +58,7 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
         paused: _,
     } = &desired.spec;
     let _: &Option<Retention> = _retention;
-    let parts = pod::PodInputs {
+    let parts = PodInputs {
         template: template.as_ref(),
         socket,
         resources: resources.as_ref(),
@@ -57,35 +67,37 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
         tls,
     };
     let name = desired.name.name.clone();
-    let value = json!({
-        "apiVersion": "apps/v1",
-        "kind": "StatefulSet",
-        "metadata": metadata(desired, &name, "members"),
-        "spec": {
-            "replicas": size,
-            "serviceName": desired.name.peer_service(),
-            "podManagementPolicy": "Parallel",
-            "updateStrategy": update_strategy(false),
-            "revisionHistoryLimit": 4,
-            "persistentVolumeClaimRetentionPolicy": { "whenDeleted": "Retain", "whenScaled": "Retain" },
-            "selector": { "matchLabels": selector(&desired.name) },
-            "template": pod::template(desired, &parts),
-            "volumeClaimTemplates": claims::templates(desired, existing),
-        },
-    });
-    let mut value = value;
-    value["metadata"]["annotations"][ANNOTATION_SIZE] = Value::String(size.to_string());
-    value["metadata"]["annotations"][ANNOTATION_TLS_ID] = desired.name.tls_id.clone().into();
-    value["metadata"]["annotations"][ANNOTATION_DATA_VERSION] = DATA_VERSION.into();
-    Object::with_content_hash(Kind::StatefulSet, name, value)
+    let mut metadata = metadata(desired, &name, "members");
+    annotate(&mut metadata, ANNOTATION_SIZE, size.to_string());
+    annotate(&mut metadata, ANNOTATION_TLS_ID, &desired.name.tls_id);
+    annotate(&mut metadata, ANNOTATION_DATA_VERSION, DATA_VERSION);
+    let spec = StatefulSetSpec {
+        replicas: Some(size.cast_signed()),
+        service_name: Some(desired.name.peer_service()),
+        pod_management_policy: Some("Parallel".into()),
+        update_strategy: Some(update_strategy(false)),
+        revision_history_limit: Some(4),
+        persistent_volume_claim_retention_policy: Some(StatefulSetPersistentVolumeClaimRetentionPolicy {
+            when_deleted: Some("Retain".into()),
+            when_scaled: Some("Retain".into()),
+        }),
+        selector: LabelSelector { match_labels: Some(selector(&desired.name)), match_expressions: None },
+        ..StatefulSetSpec::default()
+    };
+    let mut set = json!(StatefulSet { metadata, spec: Some(spec), status: None });
+    set["spec"]["template"] = pod::template(desired, &parts);
+    set["spec"]["volumeClaimTemplates"] = claims::templates(desired, existing).into();
+    Object::with_content_hash(Kind::StatefulSet, name, set)
 }
 
 /// The update strategy with the fallback on or off. Under both, only the operator restarts pods.
 /// docs: design/operator-rules.md, "Rollouts".
-pub(crate) fn update_strategy(has_fallback: bool) -> Value {
-    match has_fallback {
-        true => json!({ "type": "RollingUpdate", "rollingUpdate": { "partition": FALLBACK_PARTITION } }),
-        false => json!({ "type": "OnDelete" }),
+pub(crate) fn update_strategy(has_fallback: bool) -> StatefulSetUpdateStrategy {
+    let fallback =
+        RollingUpdateStatefulSetStrategy { partition: Some(FALLBACK_PARTITION), max_unavailable: None };
+    StatefulSetUpdateStrategy {
+        type_: Some(if has_fallback { "RollingUpdate" } else { "OnDelete" }.into()),
+        rolling_update: has_fallback.then_some(fallback),
     }
 }
 
@@ -96,16 +108,21 @@ pub fn disruption_budget(desired: &Desired, min_available: u32) -> Object {
     let mut labels = selector(&desired.name);
     labels.insert(LABEL_ROLE.into(), "voter".into());
     // The exceptions are labelled, so a voter without the label counts.
-    let connected = json!({ "key": LABEL_COUNTED, "operator": "NotIn", "values": ["false"] });
-    let value = json!({
-        "apiVersion": "policy/v1",
-        "kind": "PodDisruptionBudget",
-        "metadata": metadata(desired, &name, "budget"),
-        "spec": {
-            "minAvailable": min_available,
-            "selector": { "matchLabels": labels, "matchExpressions": [connected] },
-            "unhealthyPodEvictionPolicy": "IfHealthyBudget",
-        },
-    });
-    Object::with_content_hash(Kind::PodDisruptionBudget, name, value)
+    let connected = LabelSelectorRequirement {
+        key: LABEL_COUNTED.into(),
+        operator: "NotIn".into(),
+        values: words(&["false"]),
+    };
+    let spec = PodDisruptionBudgetSpec {
+        min_available: Some(IntOrString::Int(min_available.cast_signed())),
+        selector: Some(LabelSelector {
+            match_labels: Some(labels),
+            match_expressions: Some(vec![connected]),
+        }),
+        unhealthy_pod_eviction_policy: Some("IfHealthyBudget".into()),
+        max_unavailable: None,
+    };
+    let budget =
+        PodDisruptionBudget { metadata: metadata(desired, &name, "budget"), spec: Some(spec), status: None };
+    Object::with_content_hash(Kind::PodDisruptionBudget, name, budget)
 }

@@ -253,7 +253,9 @@ pub struct ExternalService {
 }
 
 /// Types of Services.
-#[derive(JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    JsonSchema, Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 pub enum ServiceType {
     /// A load balancer of the platform.
     #[default]
@@ -262,6 +264,7 @@ pub enum ServiceType {
     NodePort,
     /// Only inside the cluster: for a TLS passthrough gateway, or `kubectl port-forward`.
     #[serde(rename = "ClusterIP")]
+    #[strum(serialize = "ClusterIP")]
     ClusterIp,
 }
 

@@ -17,7 +17,7 @@ pub(super) fn objects() -> [Value; 2] {
     let metadata = cluster_scoped_metadata(CLUSTER_NAME);
     let labels = "object.metadata.labels";
     let is_not_injected =
-        format!("!object.spec.?volumes.orValue([]).exists(v, v.name == {})", socket_volume()["name"]);
+        format!("!object.spec.?volumes.orValue([]).exists(v, v.name == {:?})", socket_volume().name);
     // A mutating policy can reject a pod only by failing. The lookup of a missing key fails, and its error quotes the key.
     let has_loopback = format!(
         "string({labels}[?'{LABEL_LOOPBACK}'].orValue('')) == 'true' && \
@@ -64,20 +64,23 @@ fn patch_expression() -> String {
         };
         for_each("!has(c.env)", "env", "[]");
         for variable in with_loopback.variables().iter().rev() {
-            let is_undefined = format!("!c.?env.orValue([]).exists(e, e.name == {})", variable["name"]);
+            let is_undefined = format!("!c.?env.orValue([]).exists(e, e.name == {:?})", variable.name);
             let only_if = if proxy.variables().contains(variable) { "" } else { "variables.hasLoopback && " };
-            for_each(&format!("{only_if}{is_undefined}"), "env/0", &to_cel(variable));
+            for_each(&format!("{only_if}{is_undefined}"), "env/0", &to_cel(&json!(variable)));
         }
         for_each("!has(c.volumeMounts)", "volumeMounts", "[]");
-        for_each("true", "volumeMounts/-", &to_cel(&socket_mount()));
+        for_each("true", "volumeMounts/-", &to_cel(&json!(socket_mount())));
     }
     for list in ["volumes", "initContainers"] {
         parts.push(format!("(has(object.spec.{list}) ? [] : [{}])", add(&format!("'/spec/{list}'"), "[]")));
     }
     for volume in [socket_volume(), proxy.credentials_volume()] {
-        parts.push(format!("[{}]", add("'/spec/volumes/-'", &to_cel(&volume))));
+        parts.push(format!("[{}]", add("'/spec/volumes/-'", &to_cel(&json!(volume)))));
     }
-    parts.push(format!("[{}]", add("'/spec/initContainers/0'", &to_cel(&proxy.container(SIDECAR_IMAGE)))));
+    parts.push(format!(
+        "[{}]",
+        add("'/spec/initContainers/0'", &to_cel(&json!(proxy.container(SIDECAR_IMAGE))))
+    ));
     for (condition, path, value) in [
         ("variables.hasLoopback", "env/-", json!(with_loopback.port_variable())),
         ("object.spec.?securityContext.?runAsUser.orValue(1) == 0", "securityContext/runAsUser", json!(UID)),

@@ -193,7 +193,7 @@ pub struct PvcTemplate {
     /// The storage class.
     pub storage_class: Option<String>,
     /// Its name, labels and annotations.
-    pub metadata: Value,
+    pub metadata: kube::api::ObjectMeta,
     /// The claim templates of the application, which follow it.
     pub application: Vec<Value>,
 }

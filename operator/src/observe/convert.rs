@@ -55,7 +55,7 @@ fn pvc_template(templates: &[PersistentVolumeClaim]) -> Option<PvcTemplate> {
     Some(PvcTemplate {
         size: spec.resources.as_ref()?.requests.as_ref()?.get("storage")?.0.clone(),
         storage_class: spec.storage_class_name.clone(),
-        metadata: serde_json::to_value(&template.metadata).ok()?,
+        metadata: template.metadata.clone(),
         application: application.iter().map(|template| serde_json::json!(template)).collect(),
     })
 }

@@ -46,6 +46,14 @@ fn without_a_template_the_sidecar_is_the_one_container() {
 }
 
 #[test]
+fn the_application_keeps_its_port_names() {
+    let container = json!({ "name": "app", "ports": [{ "name": "admin", "containerPort": 80 }] });
+    let pod = pod(template(json!({ "spec": { "containers": [container] } })));
+    let ports = pod["spec"]["initContainers"][0]["ports"].as_array().unwrap();
+    assert_eq!(Vec::from_iter(ports.iter().map(|port| &port["name"])), ["peer", "synod-admin", "health"]);
+}
+
+#[test]
 fn the_memory_budget_follows_the_resources() {
     let sidecar = |resources: Value| {
         pod(|spec| spec.resources = resources.as_object().cloned())["spec"]["containers"][0].clone()
@@ -233,7 +241,7 @@ fn ca_key_is_not_mounted() {
 
 #[test]
 fn stateful_set_retains_pvcs_and_updates_on_delete() {
-    let metadata = json!({ "name": "data" });
+    let metadata = kube::api::ObjectMeta { name: Some("data".into()), ..Default::default() };
     let existing = crate::model::observation::PvcTemplate {
         size: "5Gi".into(),
         storage_class: None,
