@@ -13,7 +13,7 @@ const SKIPPED: [&str; 7] = [
     "docs/guides/migrate.md",
     "sidecar/storage/src/lib.rs",
     "tests/storage_model.rs",
-    "log/src/history/manifest.rs",
+    "log/src/life_cycle/history/manifest.rs",
 ];
 /// What precedes a command that does not begin its line.
 const OPENERS: [&str; 7] = ["`", "-- ", "| ", "$(", "until ", "while ", ": "];

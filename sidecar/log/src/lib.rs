@@ -62,43 +62,24 @@ macro_rules! inject {
     };
 }
 
-pub mod appends;
-mod arithmetic;
-pub mod backup;
-pub mod checkpoints;
-pub mod consumers;
-pub mod deletion;
-pub mod encoding;
-mod entry;
-pub mod export;
-pub mod grants;
-pub mod history;
-pub mod limits;
-pub mod locks;
-pub mod machines;
-pub mod membership;
+mod exports;
+mod features;
+mod life_cycle;
+mod model;
 #[cfg(feature = "mutants")]
 pub mod mutants;
-pub mod names;
-mod owner;
-pub mod query;
-pub mod queues;
 pub mod reads;
-pub mod retention;
-pub mod schedules;
-pub mod sessions;
-pub mod settings;
 pub mod state_machine;
-mod terms;
-pub mod timers;
-mod violation;
 
-pub use crate::membership::Genesis;
-pub use crate::state_machine::{ApplyError, Reply, SystemState, value};
-pub use settings::{ElectionSettings, Settings};
+pub use exports::*;
+pub use features::membership::Genesis;
+pub use features::{consumers, locks, machines, sessions};
+pub use model::settings::{ElectionSettings, Settings};
+pub use model::violation::Violation;
+pub use model::{limits, names, query, settings};
+pub use state_machine::{ApplyError, Reply, SystemState, export, value};
 pub use synod_types as types;
 pub use types::{
     Ballot, ClusterId, Digest, Incarnation, Index, Instant, MemberId, RequestId, SessionId, Slot, Time,
     WriteCounter,
 };
-pub use violation::Violation;

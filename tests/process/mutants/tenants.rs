@@ -47,14 +47,14 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "release-keeps-consumers",
-        file: "log/src/retention/holds.rs",
+        file: "log/src/state_machine/grants.rs",
         original: "holdings.consumers.iter()",
         patched: "ORIGINAL.filter(|_| !ACTIVE)",
         killed_by: "bounds::revoked_grant_is_reported_and_released",
     },
     Mutant {
         name: "retention-counts-all-requests",
-        file: "log/src/retention/holds.rs",
+        file: "log/src/life_cycle/default_retention.rs",
         original: "self.overhead.discount(point, self.end_point())",
         patched: "if ACTIVE { self.end_point() } else { ORIGINAL }",
         killed_by: "bounds::requests_without_entries_are_trimmed",

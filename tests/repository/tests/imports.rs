@@ -162,7 +162,7 @@ fn file_graph(modules: &BTreeMap<Module, Imports>) -> ImportGraph {
             let (from, to) = (from.join("::"), to.join("::"));
             let place = format!("{from} imports {to}");
             // A search reads the member's own index, so members could diverge if apply depended on one.
-            let is_search = |file: &str| file.contains("resolve") || file.starts_with("reads::");
+            let is_search = |file: &str| file.contains("resolve") || file.starts_with("reads::") || file == "exports";
             assert!(is_search(&from) || !is_search(&to), "{place}, which searches the log");
             files.entry(from).or_default().insert(to, place);
         }

@@ -8,10 +8,10 @@
 use super::evidence::has_match;
 use super::feed::FeedGap;
 use super::source::Source;
-use crate::encoding;
-use crate::history::Range;
-use crate::query::{Query, QueryItem};
-use crate::retention::Footprint;
+use crate::model::encoding;
+use crate::model::footprint::Footprint;
+use crate::model::query::{Query, QueryItem};
+use crate::model::range::Range;
 use crate::types::Index;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;

@@ -9,10 +9,11 @@
 
 use super::source::{Source, first_matches, page_of_matches};
 use super::state_filter::StreamIndex;
-use crate::entry::SystemEntryKind;
-use crate::history::Range;
-use crate::query::{Query, QueryItem, TermHash, TermQuery, erased_digests};
-use crate::retention::Footprint;
+use crate::model::entry::SystemEntryKind;
+use crate::model::footprint::Footprint;
+use crate::model::query::{Query, QueryItem, TermQuery};
+use crate::model::range::Range;
+use crate::model::terms::{TermHash, erased_digests};
 use crate::types::Index;
 use alloc::vec::Vec;
 

@@ -3,10 +3,11 @@
 use super::evidence::{Redactions, has_witnesses};
 use super::source::Source;
 use super::state_filter::has_expired_since;
-use crate::entry::LogEntry;
-use crate::history::{History, Range};
-use crate::query::{Query, QueryItem};
-use crate::retention::Footprint;
+use crate::life_cycle::history::History;
+use crate::model::entry::LogEntry;
+use crate::model::footprint::Footprint;
+use crate::model::query::{Query, QueryItem};
+use crate::model::range::Range;
 use crate::types::Index;
 
 /// What a feed carries from one page or connection to the next. A forged one harms only its own reader.

@@ -3,7 +3,7 @@
 //! | file | content |
 //! |---|---|
 //! | `state_filter` | the entries that make up the state of a stream |
-//! | `state_token` | whether a client's cached state is still valid |
+//! | `state_check` | whether a client's cached state is still valid |
 //! | `moment` | how all pages of a read show the same state |
 //! | `snapshot`, `feed` | whether a reader that is behind can continue |
 //! | `coverage` | whether a projection has passed entries that its new query selects |
@@ -16,8 +16,8 @@ mod feed;
 mod moment;
 mod snapshot;
 mod source;
+mod state_check;
 mod state_filter;
-mod state_token;
 pub mod stream_cache;
 
 pub use coverage::Coverage;

@@ -6,10 +6,13 @@
 use super::evidence::{Redactions, any_erasure, has_match, has_witnesses};
 use super::source::{Source, first_matches};
 use super::state_filter::StreamIndex;
-use crate::encoding;
-use crate::history::{History, Range};
-use crate::query::{Query, QueryItem, TermHash, TermHasher, TermQuery, category_of};
-use crate::retention::{Floor, Floors, Footprint};
+use crate::life_cycle::history::History;
+use crate::life_cycle::retention::{Floor, Floors};
+use crate::model::encoding;
+use crate::model::footprint::Footprint;
+use crate::model::query::{Query, QueryItem, TermQuery};
+use crate::model::range::Range;
+use crate::model::terms::{TermHash, TermHasher, category_of};
 use crate::types::Index;
 use crate::types::retention::Lifetime;
 use alloc::collections::BTreeMap;

@@ -3,10 +3,10 @@
 use super::evidence::{Redactions, any_match, has_match, has_witnesses};
 use super::source::{Source, first_matches};
 use super::state_filter::{StateFilter, StreamIndex};
-use crate::entry::SystemEntryKind;
-use crate::history::Range;
-use crate::query::{Query, QueryItem};
-use crate::retention::Footprint;
+use crate::model::entry::SystemEntryKind;
+use crate::model::footprint::Footprint;
+use crate::model::query::{Query, QueryItem};
+use crate::model::range::Range;
 use crate::types::Index;
 use alloc::string::String;
 

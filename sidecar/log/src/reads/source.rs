@@ -1,9 +1,11 @@
 //! What the searches need of a member's log.
 
-use crate::entry::Entry;
-use crate::history::{History, Range};
-use crate::query::{TermHasher, TermQuery};
-use crate::queues::Postings;
+use crate::life_cycle::history::History;
+use crate::model::entry::Entry;
+use crate::model::postings::Postings;
+use crate::model::query::TermQuery;
+use crate::model::range::Range;
+use crate::model::terms::TermHasher;
 use crate::types::Index;
 use alloc::string::String;
 use alloc::vec::Vec;

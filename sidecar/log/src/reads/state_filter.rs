@@ -8,10 +8,11 @@
 //! All lookups use postings, so none needs object storage.
 
 use super::source::{Source, first_matches};
-use crate::entry::Entry;
-use crate::history::Range;
-use crate::query::{QueryItem, TermHash, TermQuery, covers, wildcard_category};
-use crate::retention::{Floors, TypeFloors};
+use crate::life_cycle::retention::{Floors, TypeFloors};
+use crate::model::entry::Entry;
+use crate::model::query::{QueryItem, TermQuery, covers};
+use crate::model::range::Range;
+use crate::model::terms::{TermHash, wildcard_category};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;

@@ -1,7 +1,7 @@
 //! The hash chain over the applied slots, by which members detect divergence (docs: design/recovery.md, "Integrity").
 
+use crate::model::violation::{Violation, ensure, ensure_le};
 use crate::types::{Index, Slot};
-use crate::violation::{Violation, ensure, ensure_le};
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed, xxh3_128};

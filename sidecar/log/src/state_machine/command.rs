@@ -1,25 +1,27 @@
 //! A client's command, and the dispatch of its operation to the state machine that owns it.
 
-use super::SystemState;
-use super::outcome::{ApplyError, CommandError, Origin, Reply};
-use crate::appends::Append;
-use crate::backup::{ArchiveOperation, DemotionOperation, ProvenanceOperation};
-use crate::checkpoints::CheckpointOperation;
-use crate::consumers::ConsumerOperation;
-use crate::deletion::FollowUp;
-use crate::encoding::Decoded;
-use crate::entry::Entry;
-use crate::grants::{GrantOperation, Share};
-use crate::history::HistoryOperation;
-use crate::locks::{LockAction, LockOperation};
-use crate::machines::{MachineAction, MachineOperation};
-use crate::queues::{LogEnd, QueueAction, QueueOperation};
-use crate::schedules::{ScheduleAction, ScheduleOperation};
-use crate::sessions::SessionOperation;
-use crate::settings::Settings;
-use crate::timers::ClockOperation;
-use crate::timers::due::ClockReading;
+use super::appends::Append;
+use super::grants::GrantOperation;
+use super::outcome::Origin;
+use crate::features::checkpoints::CheckpointOperation;
+use crate::features::consumers::ConsumerOperation;
+use crate::features::demotion::DemotionOperation;
+use crate::features::locks::{LockAction, LockOperation};
+use crate::features::machines::{MachineAction, MachineOperation};
+use crate::features::provenance::ProvenanceOperation;
+use crate::features::queues::{JobAction, QueueAction, QueueOperation, Withdrawal};
+use crate::features::schedules::{ScheduleAction, ScheduleOperation};
+use crate::features::sessions::SessionOperation;
+use crate::features::timers::ClockOperation;
+use crate::life_cycle::deletion::FollowUp;
+use crate::life_cycle::{ArchiveOperation, HistoryOperation};
+use crate::model::due::ClockReading;
+use crate::model::encoding::Decoded;
+use crate::model::entry::{Entry, SystemEntryKind};
+use crate::model::errors::CommandError;
+use crate::model::grants::Share;
 use crate::types::Slot;
+use crate::types::settings::Settings;
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use minicbor::{Decode, Decoder, Encode};
@@ -302,85 +304,6 @@ impl Operation {
         }
     }
 
-    /// Applies the operation, and adds what it appends to `entries`.
-    pub(crate) fn apply(
-        self,
-        state: &mut SystemState,
-        share: Option<Share>,
-        entries: &mut Vec<Entry>,
-    ) -> Result<Reply, ApplyError> {
-        // An append is checked after deduplication.
-        if self.as_append().is_none() && self.is_client_write() {
-            state.check_writable()?;
-        }
-        match self {
-            Operation::Append(append) => state.append(append, None, entries),
-            Operation::FencedAppend { fence, append } => state.append(append, Some(fence), entries),
-            Operation::Markers { step, append } => {
-                state.follow_up(&step, &append.entries)?;
-                entries.extend(append.entries);
-                Ok(Reply::Done)
-            }
-            Operation::Session(operation) => state.sessions.apply(operation, &state.context(share)),
-            Operation::Consumer(operation) => state.consumers.apply(operation, &state.context(share)),
-            Operation::Checkpoint(operation) => state.change_checkpoints(operation, share),
-            Operation::Machine(operation) => state.change_machine(*operation, share),
-            Operation::Archive(ArchiveOperation::Hold { .. } | ArchiveOperation::Release)
-                if state.history.is_pinned() =>
-            {
-                Ok(Reply::Done)
-            }
-            Operation::Archive(operation) => {
-                let former = state.archive;
-                let reply = operation.apply(&mut state.archive);
-                if state.archive.map(|hold| hold.destination) != former.map(|hold| hold.destination) {
-                    state.history.forget_archive();
-                    state.note_archive_change(former);
-                }
-                Ok(reply)
-            }
-            Operation::History(operation) => {
-                state.change_history(*operation)?;
-                Ok(Reply::Done)
-            }
-            Operation::Demotion(operation) => state.change_demotion(operation),
-            Operation::ChangeSettings { expected_version, settings } => {
-                let retention = state.settings.retention;
-                let changed = state.settings.change(expected_version, settings)?;
-                state.note_default_retention(retention);
-                state.conflicts.resize(changed.conflict_window);
-                Ok(Reply::SettingsChanged(changed))
-            }
-            Operation::ForceTrim(through) => {
-                state.force_trim(through);
-                Ok(Reply::Done)
-            }
-            Operation::Granted(share, operation) => {
-                if !matches!(*operation, Operation::Session(_) | Operation::Lock(_) | Operation::Schedule(_))
-                {
-                    state.restart_hold_behind_others(&share.grant);
-                }
-                operation.apply(state, Some(share), entries)
-            }
-            Operation::Grants(operation) => Ok(state.change_grants(operation)),
-            Operation::TestOnly => Ok(Reply::Done),
-            Operation::Provenance(operation) => Ok(state.provenance.apply(operation)),
-            Operation::Clock(operation) => {
-                state.change_clock(operation);
-                Ok(Reply::Done)
-            }
-            Operation::Lock(operation) => state.locks.apply(&operation, &state.context(share)),
-            Operation::Schedule(operation) => {
-                state.schedules.apply(*operation, &state.context(share), state.due_clock)
-            }
-            Operation::Queue(operation) => {
-                let (end, gone_through) = (state.due_end(), state.jobs_gone_through());
-                let log = LogEnd { hasher: state.hasher, end, gone_through, conflicts: &state.conflicts };
-                state.queues.apply(*operation, &state.context(share), log).map(Reply::Queue)
-            }
-        }
-    }
-
     /// See [`Command::validate`].
     ///
     /// # Errors
@@ -454,5 +377,32 @@ impl Command {
     /// Returns the first limit that is exceeded, or that there is no entry.
     pub fn validate(&self) -> Result<(), CommandError> {
         self.operation.validate()
+    }
+}
+
+impl From<Withdrawal> for Operation {
+    /// The withdrawal on its own. It appends an entry only if it needs a marker.
+    fn from(withdrawal: Withdrawal) -> Operation {
+        if withdrawal.pending.is_empty() {
+            let action = QueueAction::Jobs {
+                action: withdrawal.action,
+                indexes: withdrawal.indexes,
+                generation: withdrawal.id.max(withdrawal.last_seek),
+                if_status: withdrawal.if_status,
+            };
+            return Operation::Queue(Box::new(QueueOperation { name: withdrawal.queue, action }));
+        }
+        let event_type = match withdrawal.action {
+            JobAction::Cancel => "synod.cancel",
+            JobAction::RetryNow => "synod.retry",
+        };
+        // Both types are valid.
+        let entry = Entry::default().with_tags(event_type, &[]).unwrap_or_default();
+        let mut append = Append {
+            entries: [entry.with_system_kind(SystemEntryKind::Withdrawal)].into(),
+            ..Append::plain(Vec::new())
+        };
+        append.set_withdrawal(withdrawal);
+        Operation::Append(append)
     }
 }

@@ -2,13 +2,13 @@
 //! design/storage.md, "Requests without an effect").
 
 use super::SystemState;
+use super::appends::{Append, Stub};
 use super::command::Operation;
-use super::outcome::{ApplyError, IdentityRejected, Reply};
-use crate::appends::{Append, Stub};
-use crate::checkpoints::CheckpointOperation;
-use crate::entry::Entry;
-use crate::machines::MachineAction;
-use crate::sessions::{Identity, Outcome, SessionOperation};
+use super::outcome::{ApplyError, Reply};
+use crate::features::checkpoints::CheckpointOperation;
+use crate::features::machines::MachineAction;
+use crate::features::sessions::{Identity, IdentityRejected, Outcome, SessionOperation};
+use crate::model::entry::Entry;
 use crate::types::{Index, Slot};
 
 /// No client pipelines so far ahead of the applied state, in sequence numbers or indexes.

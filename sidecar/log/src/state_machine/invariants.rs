@@ -2,9 +2,8 @@
 //! states its own invariants, beside its fields.
 
 use super::SystemState;
-use crate::limits;
-use crate::timers::due;
-use crate::violation::{Violation, ensure, ensure_le};
+use crate::model::violation::{Violation, ensure, ensure_le};
+use crate::model::{due, limits};
 use core::time::Duration;
 
 impl SystemState {

@@ -10,9 +10,9 @@
 //! Operations state their levels beside their definitions. No such function has a catch-all arm: a new kind does not
 //! compile until it has a level.
 
-use crate::membership::Change;
-use crate::settings::Settings;
-use crate::value::{Operation, Value};
+use super::command::Operation;
+use super::value::Value;
+use crate::types::settings::Settings;
 
 const BASE_LEVEL: u32 = Settings::MIN_FORMAT_LEVEL;
 
@@ -22,16 +22,6 @@ impl Operation {
         match self {
             Operation::ChangeSettings { settings, .. } => self.level().max(settings.format_level),
             other => other.level(),
-        }
-    }
-}
-
-impl Change {
-    /// The level that the log must have before this is proposed.
-    pub fn level(&self) -> u32 {
-        match self {
-            Change::AddLearner { .. } | Change::Promote { .. } | Change::Remove { .. } => BASE_LEVEL,
-            Change::Demote { .. } => Settings::DEMOTE_VOTER_LEVEL,
         }
     }
 }

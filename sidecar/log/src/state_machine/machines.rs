@@ -1,10 +1,12 @@
 //! Where machines meet checkpoints and purges.
 
-use super::{ApplyError, Reply, SystemState};
-use crate::checkpoints::{Checkpoint, CheckpointOperation};
-use crate::grants::Share;
-use crate::machines::{Discard, Log, MachineAction, MachineOperation, Ticket};
-use crate::settings::Settings;
+use super::SystemState;
+use super::outcome::{ApplyError, Reply};
+use crate::features::checkpoints::CheckpointOperation;
+use crate::features::machines::{Discard, Log, MachineAction, MachineOperation, Ticket};
+use crate::model::checkpoint::Checkpoint;
+use crate::model::grants::Share;
+use crate::types::settings::Settings;
 use crate::types::{Digest, Index};
 use alloc::string::String;
 use alloc::vec::Vec;

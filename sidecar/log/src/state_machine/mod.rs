@@ -16,53 +16,69 @@
 //! A new operation is a variant in its feature's command, with a new format level. A new feature also needs a variant of
 //! [`Operation`], a field here with a getter in `parts`, a line in `invariants`, and a [`Part`](crate::export::Part) of an export.
 
+pub(crate) mod appends;
+pub(crate) mod batch;
 mod chain;
 mod command;
+mod dispatch;
 mod dry_run;
+pub mod export;
+mod follow_up;
+mod grants;
 mod housekeeping;
 mod invariants;
 mod levels;
 mod machines;
 mod outcome;
 mod parts;
-mod trimming;
+pub(crate) mod resolve;
 pub mod value;
 
+pub use crate::features::locks::{LockReply, LockStatus};
+pub use crate::features::queues::{Lease, QueueReply, Receipt};
+pub use crate::features::sessions::IdentityRejected;
+pub use crate::life_cycle::Trimming;
+pub use crate::model::errors::CommandError;
 pub use chain::Chain;
 pub use command::{Command, Operation};
-pub use outcome::{ApplyError, CommandError, CommandOutcome, Origin, Reply};
-pub use outcome::{IdentityRejected, Lease, LockReply, LockStatus, QueueReply, Receipt};
+pub use grants::{GrantOperation, Holdings};
+pub use outcome::{ApplyError, CommandOutcome, Origin, Reply};
 pub use parts::MutableParts;
-pub use trimming::Trimming;
 
-use crate::appends::{ConflictWindow, IndexedKeys};
-use crate::arithmetic::log_time_after;
-use crate::backup::{ArchiveHold, DemotionOperation, Demotions, Provenance};
-use crate::checkpoints::Checkpoints;
-use crate::consumers::Consumers;
-use crate::deletion::{Copies, DeletionShares};
-use crate::encoding::{DecodeError, Writer, is_default};
-use crate::grants::{HoldLimits, Owner, Share};
-use crate::history::History;
-use crate::locks::Locks;
-use crate::machines::Machines;
-use crate::membership::{ChangeRejected, Configuration, Configurations, Genesis, Leaders, OperationId};
-use crate::queues::Queues;
-use crate::retention::{Ages, Overhead, SnapshotPoint, Timeline};
-use crate::schedules::Schedules;
-use crate::sessions::Sessions;
-use crate::settings::{Limits, Settings};
-use crate::terms::TermHasher;
-use crate::timers::Timers;
+use crate::features::checkpoints::Checkpoints;
+use crate::features::consumers::Consumers;
+use crate::features::demotion::{DemotionOperation, Demotions};
+use crate::features::keys::IndexedKeys;
+use crate::features::locks::Locks;
+use crate::features::machines::Machines;
+use crate::features::membership::{ChangeRejected, Configurations, Genesis, Leaders};
+use crate::features::provenance::Provenance;
+use crate::features::queues::Queues;
+use crate::features::schedules::Schedules;
+use crate::features::sessions::Sessions;
+use crate::life_cycle::deletion::{Copies, DeletionShares};
+use crate::life_cycle::history::History;
+use crate::life_cycle::retention::{Ages, Overhead, SnapshotPoint, Timeline};
+use crate::life_cycle::{ArchiveHold, HoldLimits};
+use crate::model::arithmetic::log_time_after;
+use crate::model::configuration::{Configuration, OperationId};
+use crate::model::conflicts::ConflictWindow;
+use crate::model::context::Context;
+use crate::model::encoding::{DecodeError, Writer, is_default};
+use crate::model::entry::Entry;
+use crate::model::grants::Share;
+use crate::model::terms::TermHasher;
+use crate::model::timers::Timers;
+use crate::model::{encoding, settings};
+use crate::types::settings::Settings;
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
-use crate::{encoding, settings};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
-use value::{Entry, Value};
+use value::Value;
 
 /// Approximate disk space of a slot beside its value, in bytes.
 pub const SLOT_OVERHEAD_BYTES: u64 = 64;
@@ -141,52 +157,6 @@ pub struct SystemState {
     pub(crate) chain: Chain,
     #[cbor(n(33), skip_if = "is_default")]
     pub(crate) machines: Machines,
-}
-
-/// What a machine may read of the rest of the state while it applies an operation.
-#[derive(Debug)]
-pub(crate) struct Context {
-    /// The client's grant, if it is remote and the operation may add records.
-    pub(crate) share: Option<Share>,
-    /// Log time.
-    pub(crate) now: Duration,
-    pub(crate) limits: Limits,
-    /// See [`Settings::format_level`].
-    pub(crate) format_level: u32,
-    /// See [`Manifest::min_reader_position`](crate::history::Manifest::min_reader_position).
-    pub(crate) min_reader_position: Index,
-    /// See [`Manifest::last_changed`](crate::history::Manifest::last_changed).
-    pub(crate) last_changed: Index,
-    /// The archive may have allowed a removal up to this index already, without knowing of the operation.
-    pub(crate) archived: Index,
-    /// See [`JobFilter::earlier_deletions`](crate::queues::JobFilter::earlier_deletions).
-    pub(crate) unfollowed_deletion: Index,
-    /// See [`History::purging_through`].
-    pub(crate) purging_through: Index,
-    pub(crate) last_index: Index,
-}
-
-impl Context {
-    /// The owner of the records that the operation adds.
-    pub(crate) fn owner(&self) -> Owner {
-        self.share.as_ref().map(|share| share.grant.clone())
-    }
-
-    /// Whether the client may have `own` records of a table in which all others have `others`.
-    pub(crate) fn admits(&self, own: usize, others: usize, capacity: usize) -> bool {
-        own <= Share::records(self.share.as_ref(), others, capacity)
-    }
-
-    /// Checks that a reader can continue after `index`.
-    pub(crate) fn check_retained(&self, index: Index) -> Result<(), ApplyError> {
-        if index > self.last_index {
-            return Err(ApplyError::BeyondTail { tail: self.last_index });
-        }
-        if index < self.min_reader_position {
-            return Err(ApplyError::Compacted { first: self.min_reader_position.next() });
-        }
-        Ok(())
-    }
 }
 
 /// The effect of applying a slot.
@@ -342,28 +312,6 @@ impl SystemState {
         }
     }
 
-    /// Trims only to a snapshot point, and only what may go, whatever the proposer assumed.
-    fn trim(&mut self, through: Slot) -> Option<SnapshotPoint> {
-        let awaits_archive = self.awaits_archive(through);
-        inject!(HoldOnlyAtProposer, awaits_archive = false);
-        if awaits_archive {
-            return None;
-        }
-        let point = self.trimming.point_at(through).filter(|point| self.may_trim(point))?;
-        self.trimming.trim(point);
-        self.note_trim(point, true);
-        self.queues.discard_trimmed_dead_letters(self.history.manifest.min_reader_position());
-        Some(point)
-    }
-
-    fn force_trim(&mut self, through: Slot) {
-        if let Some(point) = self.trimming.point_at(through) {
-            self.trimming.trim(point);
-            self.note_trim(point, false);
-            self.queues.skip_through(self.history.manifest.min_reader_position());
-        }
-    }
-
     /// The position of the log after the applied slot.
     pub(crate) fn end_point(&self) -> SnapshotPoint {
         let (stored_bytes, log_time) = (self.stored_bytes, self.log_time);
@@ -470,11 +418,6 @@ impl SystemState {
     /// The index past which the deduplication window prevents a trim, if it does.
     pub fn key_trim_limit(&self) -> Option<Index> {
         self.keys.trim_limit(self.log_time, self.settings.deduplication_window)
-    }
-
-    /// Whether a trim through `slot` must wait for the archive.
-    pub fn awaits_archive(&self, slot: Slot) -> bool {
-        self.archive.is_some_and(|hold| hold.archived < slot)
     }
 
     /// Checks a command against the applied state, without changing it. A command that is out of bounds or certain

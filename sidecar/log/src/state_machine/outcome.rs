@@ -1,21 +1,20 @@
 //! The outcomes of commands, which all machines share: replies, errors, and their part in the chain.
 
-use crate::backup::{Demotion, DemotionRejected};
-use crate::encoding::Writer;
-use crate::entry::HeaderError;
-use crate::limits;
-use crate::names::NameError;
-use crate::query::QueryError;
-use crate::retention::PolicyError;
-use crate::settings::{Settings, SettingsError};
+use crate::features::demotion::{Demotion, DemotionRejected};
+use crate::features::locks::LockReply;
+use crate::features::machines::MachineError;
+use crate::features::membership::epoch_slot;
+use crate::features::queues::QueueReply;
+use crate::features::sessions::{IdentityRejected, Outcome};
+use crate::model::conflicts::Undecided;
+use crate::model::encoding::Writer;
+use crate::model::errors::CommandError;
+use crate::model::limits;
+use crate::types::settings::{Settings, SettingsError};
 use crate::types::{Incarnation, Index, MemberId, RequestId, SessionId, Slot, Time};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
-use alloc::vec::Vec;
-use bytes::Bytes;
-use core::time::Duration;
-use minicbor::{Decode, Encode};
 
 /// The member and request that a command came from. That member answers the client when the command is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,63 +86,6 @@ pub enum Reply {
     Done,
 }
 
-/// A fencing token for one attempt at a job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct Receipt {
-    /// The job's entry.
-    #[n(0)]
-    pub index: Index,
-    /// Unique among all leases of all queues of the log; never 0.
-    #[n(1)]
-    pub token: u64,
-}
-
-/// A job that a claim leased.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Lease {
-    /// Settles this attempt.
-    pub receipt: Receipt,
-    /// 1 for the first delivery.
-    pub attempt: u32,
-}
-
-/// The result of an operation on a queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum QueueReply {
-    /// The queue exists; true if it is new.
-    Created(bool),
-    /// The leased jobs, oldest first, and the length of their leases.
-    Claimed(Vec<Lease>, Duration),
-    /// The receipts that were not valid.
-    Settled(Vec<Receipt>),
-    /// Number of queues or dead letters that were affected.
-    Count(u32),
-}
-
-/// The state of a lock. The default is that of a free one.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LockStatus {
-    /// The holder's fencing token.
-    pub token: u64,
-    /// The holder's id.
-    pub holder: String,
-    /// The holder's value.
-    pub value: Bytes,
-    /// The holder's TTL.
-    pub ttl: Duration,
-    /// The number of waiters.
-    pub waiters: u32,
-}
-
-/// The result of an operation on a lock.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LockReply {
-    /// The lock after the operation.
-    pub status: LockStatus,
-    /// Whether the operation has removed the holder.
-    pub released: bool,
-}
-
 /// Why an applied command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
@@ -191,7 +133,7 @@ pub enum ApplyError {
     TooManyCheckpoints,
     /// An operation on a machine is rejected.
     #[error(transparent)]
-    Machine(#[from] crate::machines::MachineError),
+    Machine(#[from] MachineError),
     /// The consumer to move is not registered.
     #[error(
         "no consumer {name:?} is registered: register it first. If it has expired or was deleted, give the last `index` that it \
@@ -280,136 +222,6 @@ fn describe_conflict(conflict: Index) -> String {
     }
 }
 
-/// Why a command with an identity was rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum IdentityRejected {
-    /// The session expired, was closed, or never existed.
-    #[error(
-        "the session is unknown or has expired: its requests in flight may or may not have been appended"
-    )]
-    SessionExpired,
-    /// An earlier command of the session is missing.
-    #[error("the session's next request has sequence number {expected}: send that one first")]
-    SequenceGap {
-        /// The next expected number.
-        expected: u64,
-    },
-    /// The outcome was forgotten: the client had confirmed that it has it, or the session had too many.
-    #[error("the outcome of this request is no longer cached")]
-    SequenceForgotten,
-    /// The same key or number was used with other content.
-    #[error(
-        "this key or sequence number was used with other content, which is in the log: use a new one only if these \
-         entries are needed too"
-    )]
-    Reused,
-    /// The key may have been used, and its entry trimmed since.
-    #[error(
-        "this key may have been used already and forgotten: read the log before appending under a new one"
-    )]
-    KeyExpired,
-    /// The table is full of sessions in use.
-    #[error(
-        "the session table is full, or this grant's share of it: close sessions, or raise the limit of session rows"
-    )]
-    TooManySessions,
-}
-
-/// Why a command is rejected before it reaches the log.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CommandError {
-    /// The command has no entries.
-    #[error("an append needs at least one entry (an empty entry is fine)")]
-    Empty,
-    /// An entry is too large.
-    #[error(
-        "an entry of {bytes} bytes is over the limit of {limit}: store large data elsewhere and append a reference to it"
-    )]
-    EntryTooLarge {
-        /// Its size in bytes.
-        bytes: usize,
-        /// The limit in force, in bytes.
-        limit: usize,
-    },
-    /// The command is too large.
-    #[error(
-        "the request is over its limits, {} entries and {limit} bytes, with {entries} and {bytes}: split it into several \
-         requests, which are not atomic together",
-        limits::BATCH_ENTRIES
-    )]
-    TooLarge {
-        /// Its size in bytes.
-        bytes: usize,
-        /// Its number of entries.
-        entries: usize,
-        /// The limit in force, in bytes.
-        limit: usize,
-    },
-    /// The idempotency key is empty or too long.
-    #[error("an idempotency key has 1 to {} bytes, not {bytes}", limits::KEY_BYTES)]
-    Key {
-        /// Its length in bytes.
-        bytes: usize,
-    },
-    /// The sequence number is 0; a session's commands are numbered from 1.
-    #[error("the requests of a session are numbered from 1")]
-    Sequence,
-    /// The headers exceed a limit.
-    #[error(transparent)]
-    Header(#[from] HeaderError),
-    /// The expiry of a consumer is out of bounds.
-    #[error("a consumer's expiry must be between 10 s and 100 years")]
-    Expiry,
-    /// The settings are out of bounds.
-    #[error(transparent)]
-    Settings(#[from] SettingsError),
-    /// The name of a consumer breaks the rule for names.
-    #[error(transparent)]
-    Name(#[from] NameError),
-    /// The command has too many tags.
-    #[error(
-        "an append has at most {} tags, not {tags}: split it into several requests, which are not atomic together",
-        limits::REQUEST_TAGS
-    )]
-    TooManyTags {
-        /// Their number.
-        tags: usize,
-    },
-    /// The query of a condition or queue exceeds a limit.
-    #[error(transparent)]
-    Query(#[from] QueryError),
-    /// Searching the tag index for the condition would take too long.
-    #[error(
-        "the condition is too expensive to check: read with its query first and pass that read's `position`, or give each \
-         item a rarer tag"
-    )]
-    ConditionTooExpensive,
-    /// The retention policy is invalid.
-    #[error(transparent)]
-    Policy(Box<PolicyError>),
-    /// Too many deletions await their purge.
-    #[error(
-        "{} deletions await their purge: run `synod admin purge`, which says what delays it, and retry",
-        limits::TOMBSTONES
-    )]
-    TooManyDeletions,
-    /// The client's grant has used its share of those.
-    #[error(
-        "this grant has used its share of the deletions that await their purge: retry after the purge, or raise its \
-         quota.rowsPercent. `synod admin purge` says what delays it"
-    )]
-    DeletionShareUsed,
-    /// An entry has a marker that only the log may append.
-    #[error("of the system entries, only a deletion can be appended")]
-    Marker,
-    /// An operation on a queue breaks this rule.
-    #[error("{0}")]
-    Queue(&'static str),
-    /// A field of another operation breaks this rule.
-    #[error("{0}")]
-    Field(&'static str),
-}
-
 /// Adds an outcome to the input of the chain: enough to make the chains of members differ if they decided
 /// differently.
 pub(crate) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer) {
@@ -463,7 +275,7 @@ pub(crate) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer
         Err(ApplyError::Fenced { epoch }) => {
             w.u8(8);
             // The slot identifies the leadership.
-            w.u64(crate::membership::epoch_slot(*epoch).0);
+            w.u64(epoch_slot(*epoch).0);
         }
         Err(
             ApplyError::Invalid(_)
@@ -506,5 +318,24 @@ impl QueueReply {
             QueueReply::Settled(lost) => w.list(lost, |w, receipt| w.varint(receipt.token)),
             QueueReply::Count(count) => w.u32(*count),
         }
+    }
+}
+
+impl Outcome {
+    pub(crate) fn reply(self, duplicate: bool) -> Result<Reply, ApplyError> {
+        match self {
+            Outcome::Appended { first, last } => Ok(Reply::Appended { first, last, duplicate }),
+            Outcome::ConditionFailed { conflict } => Err(ApplyError::ConditionFailed { conflict }),
+            Outcome::Compacted { first } => Err(ApplyError::Compacted { first }),
+            Outcome::BeyondTail { tail } => Err(ApplyError::BeyondTail { tail }),
+            Outcome::LeaseLost { index } => Err(ApplyError::LeaseLost { index }),
+            Outcome::LockLost => Err(ApplyError::LockLost),
+        }
+    }
+}
+
+impl From<Undecided> for ApplyError {
+    fn from(_: Undecided) -> ApplyError {
+        ApplyError::Recheck
     }
 }

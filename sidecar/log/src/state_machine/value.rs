@@ -1,23 +1,26 @@
 //! The value of a slot, and every type that it contains. Its encoding is the same on the wire and on disk.
 
+pub use super::appends::{Append, Entries, FurtherCondition, JobCheck, Preconditions, Stub};
 pub use super::command::{Command, Operation};
-pub use super::outcome::{CommandError, Origin};
-pub use crate::appends::{
-    Append, Condition, Entries, FurtherCondition, IndexCheck, JobCheck, Preconditions, Stub,
-};
-pub use crate::backup::{ArchiveOperation, DemotionOperation};
-pub use crate::checkpoints::{Checkpoint, CheckpointOperation};
-pub use crate::consumers::ConsumerOperation;
-pub use crate::entry::{Entry, FieldError, HeaderError, KeyRecord, LogEntry, SystemEntryKind, TRACE};
-pub use crate::grants::GrantOperation;
-pub use crate::history::HistoryOperation;
-pub use crate::sessions::{Identity, SessionOperation};
-pub use crate::timers::ClockOperation;
+pub use super::grants::GrantOperation;
+pub use super::outcome::Origin;
+pub use crate::features::checkpoints::CheckpointOperation;
+pub use crate::features::consumers::ConsumerOperation;
+pub use crate::features::demotion::DemotionOperation;
+pub use crate::features::sessions::{Identity, SessionOperation};
+pub use crate::features::timers::ClockOperation;
+pub use crate::life_cycle::{ArchiveOperation, HistoryOperation};
+pub use crate::model::checkpoint::Checkpoint;
+pub use crate::model::conditions::{Condition, IndexCheck};
+pub use crate::model::entry::{Entry, FieldError, HeaderError, KeyRecord, LogEntry, SystemEntryKind, TRACE};
+pub use crate::model::errors::CommandError;
 
-use crate::encoding::{DecodeError, EntryList, Reader, Writer, batch};
-use crate::limits;
-use crate::membership::{Change, ConfigurationEntry};
-use crate::terms::TermKey;
+use super::batch;
+use super::batch::EntryList;
+use crate::features::membership::{Change, ConfigurationEntry};
+use crate::model::encoding::{DecodeError, Reader, Writer};
+use crate::model::limits;
+use crate::model::terms::TermKey;
 use crate::types::{Ballot, Incarnation, MemberId, RequestId, Slot, Time};
 use alloc::collections::BTreeMap;
 use alloc::string::String;

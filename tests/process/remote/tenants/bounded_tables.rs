@@ -84,7 +84,7 @@ fn every_field_of_the_state_has_an_attack_or_needs_none() {
 
 #[test]
 fn every_limit_has_an_attack_or_needs_none() {
-    let source = include_str!("../../../../sidecar/log/src/limits.rs");
+    let source = include_str!("../../../../sidecar/log/src/model/limits.rs");
     let declarations = source.lines().filter(|line| line.starts_with("pub"));
     let words = declarations.flat_map(|line| line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     let is_constant =

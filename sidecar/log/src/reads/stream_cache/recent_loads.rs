@@ -4,11 +4,11 @@
 //! its result can serve as the append's [`IndexCheck`]. It equals a search for the append that was delayed on its way: apply looks
 //! for conflicts among the entries that came after it, as it does after any other search.
 
-use crate::history::History;
-use crate::limits;
-use crate::terms::TermHash;
+use crate::life_cycle::history::History;
+use crate::model::conditions::IndexCheck;
+use crate::model::limits;
+use crate::model::terms::TermHash;
 use crate::types::Index;
-use crate::value::IndexCheck;
 use alloc::vec::Vec;
 
 /// A load is used for this many further entries. An ordinary entry has three terms, so they fill half of the conflict window. A check

@@ -3,8 +3,8 @@
 //! A load reads a long stream page by page, in separate requests, and several loads may do so at once. A reservation collects
 //! their pages until it has the whole stream. Any new entry of the stream ends the reservation, so all pages show the same entries.
 
-use super::CachedStream;
-use crate::history::Range;
+use super::stream::CachedStream;
+use crate::model::range::Range;
 use crate::types::Index;
 
 /// A page of a stream's state, as a load has read it from the log.

@@ -1,9 +1,10 @@
 //! The state of one cached stream, and what can make it out of date.
 
-use crate::entry::LogEntry;
-use crate::history::{History, Range};
-use crate::retention::Floor;
-use crate::terms::{TermHash, TermHasher};
+use crate::life_cycle::history::History;
+use crate::life_cycle::retention::Floor;
+use crate::model::entry::LogEntry;
+use crate::model::range::Range;
+use crate::model::terms::{TermHash, TermHasher};
 use crate::types::Index;
 use alloc::collections::VecDeque;
 use alloc::string::String;

@@ -1,0 +1,91 @@
+//! The dispatch of an operation to the feature that owns it.
+
+use super::SystemState;
+use super::command::Operation;
+use super::outcome::{ApplyError, Reply};
+use crate::features::queues::LogEnd;
+use crate::life_cycle::ArchiveOperation;
+use crate::model::entry::Entry;
+use crate::model::grants::Share;
+use alloc::vec::Vec;
+
+impl Operation {
+    /// Applies the operation, and adds what it appends to `entries`.
+    pub(crate) fn apply(
+        self,
+        state: &mut SystemState,
+        share: Option<Share>,
+        entries: &mut Vec<Entry>,
+    ) -> Result<Reply, ApplyError> {
+        // An append is checked after deduplication.
+        if self.as_append().is_none() && self.is_client_write() {
+            state.check_writable()?;
+        }
+        match self {
+            Operation::Append(append) => state.append(append, None, entries),
+            Operation::FencedAppend { fence, append } => state.append(append, Some(fence), entries),
+            Operation::Markers { step, append } => {
+                state.follow_up(&step, &append.entries)?;
+                entries.extend(append.entries);
+                Ok(Reply::Done)
+            }
+            Operation::Session(operation) => state.sessions.apply(operation, &state.context(share)),
+            Operation::Consumer(operation) => state.consumers.apply(operation, &state.context(share)),
+            Operation::Checkpoint(operation) => state.change_checkpoints(operation, share),
+            Operation::Machine(operation) => state.change_machine(*operation, share),
+            Operation::Archive(ArchiveOperation::Hold { .. } | ArchiveOperation::Release)
+                if state.history.is_pinned() =>
+            {
+                Ok(Reply::Done)
+            }
+            Operation::Archive(operation) => {
+                let former = state.archive;
+                let reply = operation.apply(&mut state.archive);
+                if state.archive.map(|hold| hold.destination) != former.map(|hold| hold.destination) {
+                    state.history.forget_archive();
+                    state.note_archive_change(former);
+                }
+                Ok(reply)
+            }
+            Operation::History(operation) => {
+                state.change_history(*operation)?;
+                Ok(Reply::Done)
+            }
+            Operation::Demotion(operation) => state.change_demotion(operation),
+            Operation::ChangeSettings { expected_version, settings } => {
+                let retention = state.settings.retention;
+                let changed = state.settings.change(expected_version, settings)?;
+                state.note_default_retention(retention);
+                state.conflicts.resize(changed.conflict_window);
+                Ok(Reply::SettingsChanged(changed))
+            }
+            Operation::ForceTrim(through) => {
+                state.force_trim(through);
+                Ok(Reply::Done)
+            }
+            Operation::Granted(share, operation) => {
+                if !matches!(*operation, Operation::Session(_) | Operation::Lock(_) | Operation::Schedule(_))
+                {
+                    state.restart_hold_behind_others(&share.grant);
+                }
+                operation.apply(state, Some(share), entries)
+            }
+            Operation::Grants(operation) => Ok(state.change_grants(operation)),
+            Operation::TestOnly => Ok(Reply::Done),
+            Operation::Provenance(operation) => Ok(state.provenance.apply(operation)),
+            Operation::Clock(operation) => {
+                state.change_clock(operation);
+                Ok(Reply::Done)
+            }
+            Operation::Lock(operation) => state.locks.apply(&operation, &state.context(share)),
+            Operation::Schedule(operation) => {
+                state.schedules.apply(*operation, &state.context(share), state.due_clock)
+            }
+            Operation::Queue(operation) => {
+                let (end, gone_through) = (state.due_end(), state.jobs_gone_through());
+                let log = LogEnd { hasher: state.hasher, end, gone_through, conflicts: &state.conflicts };
+                state.queues.apply(*operation, &state.context(share), log).map(Reply::Queue)
+            }
+        }
+    }
+}

@@ -1,0 +1,27 @@
+//! What a member looks up in its own log before it proposes an operation.
+
+mod appends;
+mod deaths;
+mod deletions;
+mod expiry;
+mod ticks;
+
+pub use appends::{Cancellation, Completion, KeyUse, Resolver, Search, SearchResult, Step};
+pub use deaths::{DEAD_LETTER_HEADER, DeathScan};
+pub use deletions::{DeletionPage, DeletionScan};
+pub use ticks::{Calendar, is_previous_job_unfinished, next_tick, reset_schedule, tick_clock};
+
+use super::appends::Append;
+use super::command::Operation;
+use crate::life_cycle::HistoryOperation;
+use crate::life_cycle::deletion::FollowUp;
+use crate::model::entry::Entry;
+use alloc::vec::Vec;
+
+/// The operation that takes a step and appends its markers.
+pub(crate) fn with_markers(step: FollowUp, entries: Vec<Entry>) -> Operation {
+    if entries.is_empty() {
+        return HistoryOperation::FollowUp(step).into();
+    }
+    Operation::Markers { step: step.into(), append: Append::of(entries) }
+}
