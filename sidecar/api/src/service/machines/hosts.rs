@@ -126,7 +126,7 @@ impl Hosted {
             name: &self.name,
             machines: &machines,
             checkpoints: &checkpoints,
-            history: &history,
+            history: &*history,
             hasher: handle.hasher(),
             last_index,
             format_level,

@@ -91,7 +91,10 @@ impl QueueState {
             is_suspended: false,
             strays: None,
             grant_version: None,
-            compacted: match queue.check_retained(system.history().manifest.min_reader_position()) {
+            compacted: match queue
+                .check_retained(system.history().manifest.min_reader_position())
+                .map_err(ApplyError::from)
+            {
                 Err(ApplyError::Compacted { first }) => Some(first),
                 _ => has_lost_jobs.then(|| system.history().removals.gaps.unaccepted_loss.next()),
             },

@@ -180,7 +180,7 @@ async fn find_consumer(handle: &Handle, request: &SubscribeRequest) -> Result<Op
         let all = state.consumers();
         let consumer =
             Consumer { position: *all.positions.get(&own)?, registered_at: *all.registered_at.get(&own)? };
-        Some((consumer, all.check_intact(&own)))
+        Some((consumer, all.check_intact(&own).map_err(synod_log::ApplyError::from)))
     });
     let (consumer, intact) = read.await?.flatten().ok_or_else(|| failure::unknown_consumer(name))?;
     if starts_at_consumer(request) {
