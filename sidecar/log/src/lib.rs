@@ -74,6 +74,7 @@ pub mod state_machine;
 pub use exports::*;
 pub use features::membership::Genesis;
 pub use features::{consumers, locks, machines, sessions};
+pub use model::errors::PositionError;
 pub use model::settings::{ElectionSettings, Settings};
 pub use model::violation::Violation;
 pub use model::{limits, names, query, settings};

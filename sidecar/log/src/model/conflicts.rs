@@ -4,6 +4,7 @@
 
 use crate::model::encoding::{Decoded, Encoded};
 use crate::model::entry::Entry;
+use crate::model::errors::Undecided;
 use crate::model::query::{QueryItem, TermQuery};
 use crate::model::terms::{TermHash, TermHasher};
 use crate::model::violation::{Violation, ensure, ensure_le};
@@ -15,10 +16,6 @@ use minicbor::{Decode, Decoder, Encode, Encoder};
 
 /// Maximum number of steps of one search, so that no request can stall apply.
 const SEARCH_STEPS: usize = 16_384;
-
-/// The window does not reach back far enough, or the search took too many steps.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Undecided;
 
 #[derive(Clone, Copy, Debug)]
 struct Posting {

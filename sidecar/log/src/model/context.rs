@@ -1,7 +1,7 @@
 //! What a feature may know of the log while it applies an operation.
 
+use crate::model::errors::PositionError;
 use crate::model::grants::{Owner, Share};
-use crate::state_machine::ApplyError;
 use crate::types::Index;
 use crate::types::settings::Limits;
 use core::time::Duration;
@@ -41,12 +41,12 @@ impl Context {
     }
 
     /// Checks that a reader can continue after `index`.
-    pub(crate) fn check_retained(&self, index: Index) -> Result<(), ApplyError> {
+    pub(crate) fn check_retained(&self, index: Index) -> Result<(), PositionError> {
         if index > self.last_index {
-            return Err(ApplyError::BeyondTail { tail: self.last_index });
+            return Err(PositionError::BeyondTail { tail: self.last_index });
         }
         if index < self.min_reader_position {
-            return Err(ApplyError::Compacted { first: self.min_reader_position.next() });
+            return Err(PositionError::Compacted { first: self.min_reader_position.next() });
         }
         Ok(())
     }

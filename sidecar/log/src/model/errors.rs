@@ -4,6 +4,7 @@ use crate::model::entry::HeaderError;
 use crate::model::limits;
 use crate::model::names::NameError;
 use crate::model::terms::QueryError;
+use crate::types::Index;
 use crate::types::retention::PolicyError;
 use crate::types::settings::SettingsError;
 use alloc::boxed::Box;
@@ -102,3 +103,28 @@ pub enum CommandError {
     #[error("{0}")]
     Field(&'static str),
 }
+
+/// Why a reader cannot continue after an index.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PositionError {
+    /// The entries after the index are trimmed already.
+    #[error("the log begins at index {first} now: earlier entries were trimmed")]
+    Compacted {
+        /// The first index in the log.
+        first: Index,
+    },
+    /// The index is after the end of the log.
+    #[error("the log ends at index {tail}: give an index at or before it")]
+    BeyondTail {
+        /// The last index.
+        tail: Index,
+    },
+}
+
+/// Apply cannot decide a command from what its member has looked up, because the log has changed since, or because the conflict window
+/// does not reach back far enough. The command has no effect, and the member searches again and resubmits it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "this member's index was too far behind to decide the condition or key, or it lacks a history file: retry, or use another member"
+)]
+pub(crate) struct Undecided;

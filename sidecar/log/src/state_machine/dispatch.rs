@@ -2,11 +2,14 @@
 
 use super::SystemState;
 use super::command::Operation;
-use super::outcome::{ApplyError, Reply};
+use super::errors::ApplyError;
+use super::outcome::{Reply, respond};
+use crate::features::demotion::DemotionOperation;
 use crate::features::queues::LogEnd;
 use crate::life_cycle::ArchiveOperation;
 use crate::model::entry::Entry;
 use crate::model::grants::Share;
+use crate::types::settings::Settings;
 use alloc::vec::Vec;
 
 impl Operation {
@@ -29,8 +32,10 @@ impl Operation {
                 entries.extend(append.entries);
                 Ok(Reply::Done)
             }
-            Operation::Session(operation) => state.sessions.apply(operation, &state.context(share)),
-            Operation::Consumer(operation) => state.consumers.apply(operation, &state.context(share)),
+            Operation::Session(operation) => respond(state.sessions.apply(operation, &state.context(share))),
+            Operation::Consumer(operation) => {
+                respond(state.consumers.apply(operation, &state.context(share)))
+            }
             Operation::Checkpoint(operation) => state.change_checkpoints(operation, share),
             Operation::Machine(operation) => state.change_machine(*operation, share),
             Operation::Archive(ArchiveOperation::Hold { .. } | ArchiveOperation::Release)
@@ -53,11 +58,7 @@ impl Operation {
             }
             Operation::Demotion(operation) => state.change_demotion(operation),
             Operation::ChangeSettings { expected_version, settings } => {
-                let retention = state.settings.retention;
-                let changed = state.settings.change(expected_version, settings)?;
-                state.note_default_retention(retention);
-                state.conflicts.resize(changed.conflict_window);
-                Ok(Reply::SettingsChanged(changed))
+                state.change_settings(expected_version, settings)
             }
             Operation::ForceTrim(through) => {
                 state.force_trim(through);
@@ -72,20 +73,43 @@ impl Operation {
             }
             Operation::Grants(operation) => Ok(state.change_grants(operation)),
             Operation::TestOnly => Ok(Reply::Done),
-            Operation::Provenance(operation) => Ok(state.provenance.apply(operation)),
+            Operation::Provenance(operation) => {
+                state.provenance.apply(operation);
+                Ok(Reply::Done)
+            }
             Operation::Clock(operation) => {
                 state.change_clock(operation);
                 Ok(Reply::Done)
             }
-            Operation::Lock(operation) => state.locks.apply(&operation, &state.context(share)),
+            Operation::Lock(operation) => respond(state.locks.apply(&operation, &state.context(share))),
             Operation::Schedule(operation) => {
-                state.schedules.apply(*operation, &state.context(share), state.due_clock)
+                respond(state.schedules.apply(*operation, &state.context(share), state.due_clock))
             }
             Operation::Queue(operation) => {
                 let (end, gone_through) = (state.due_end(), state.jobs_gone_through());
                 let log = LogEnd { hasher: state.hasher, end, gone_through, conflicts: &state.conflicts };
-                state.queues.apply(*operation, &state.context(share), log).map(Reply::Queue)
+                respond(state.queues.apply(*operation, &state.context(share), log))
             }
         }
+    }
+}
+
+impl SystemState {
+    fn change_settings(&mut self, expected_version: u64, settings: Settings) -> Result<Reply, ApplyError> {
+        let retention = self.settings.retention;
+        let changed = self.settings.change(expected_version, settings)?;
+        self.note_default_retention(retention);
+        self.conflicts.resize(changed.conflict_window);
+        Ok(Reply::SettingsChanged(changed))
+    }
+
+    fn change_demotion(&mut self, operation: DemotionOperation) -> Result<Reply, ApplyError> {
+        let was_demoted = self.is_demoted();
+        self.demotions.apply(operation, self.last_index)?;
+        // A reset is followed by a recovery, which releases the leases.
+        if was_demoted && !self.is_demoted() && operation != DemotionOperation::Reset {
+            self.queues.renew_leases(self.log_time);
+        }
+        Ok(Reply::Demotion { current: self.demotions.current, last_index: self.last_index })
     }
 }

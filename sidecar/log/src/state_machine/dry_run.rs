@@ -4,7 +4,8 @@
 use super::SystemState;
 use super::appends::{Append, Stub};
 use super::command::Operation;
-use super::outcome::{ApplyError, Reply};
+use super::errors::ApplyError;
+use super::outcome::{Reply, respond};
 use crate::features::checkpoints::CheckpointOperation;
 use crate::features::machines::MachineAction;
 use crate::features::sessions::{Identity, IdentityRejected, Outcome, SessionOperation};
@@ -23,7 +24,7 @@ impl SystemState {
         let (share, operation) = operation.split();
         let context = self.context(share.cloned());
         match operation {
-            Operation::Consumer(operation) => self.consumers.no_op_outcome(operation, &context),
+            Operation::Consumer(operation) => self.consumers.no_op_outcome(operation, &context).map(respond),
             Operation::Checkpoint(CheckpointOperation::Delete { name })
                 if self.machines.get(name).is_some() =>
             {
@@ -31,19 +32,22 @@ impl SystemState {
             }
             Operation::Checkpoint(save @ CheckpointOperation::Save { name, checkpoint }) => {
                 let rejection = self.check_machine_save(name, checkpoint.index, None).err();
-                rejection.map(Err).or_else(|| self.checkpoints.no_op_outcome(save, &context))
+                rejection.map(Err).or_else(|| self.checkpoints.no_op_outcome(save, &context).map(respond))
             }
             Operation::Machine(operation) => {
                 let MachineAction::Save { checkpoint, ticket, .. } = &operation.action else { return None };
                 let checked = self.check_machine_save(&operation.name, checkpoint.index, Some(ticket));
-                checked.and_then(|()| self.checkpoints.check_name(&operation.name, &context)).err().map(Err)
+                checked
+                    .and_then(|()| Ok(self.checkpoints.check_name(&operation.name, &context)?))
+                    .err()
+                    .map(Err)
             }
-            Operation::Checkpoint(operation) => self.checkpoints.no_op_outcome(operation, &context),
-            Operation::Queue(operation) => {
-                Some(self.queues.no_op_outcome(operation, &context)?.map(Reply::Queue))
+            Operation::Checkpoint(operation) => {
+                self.checkpoints.no_op_outcome(operation, &context).map(respond)
             }
-            Operation::Lock(operation) => self.locks.no_op_outcome(operation, &context),
-            Operation::Schedule(operation) => self.schedules.no_op_outcome(operation, &context),
+            Operation::Queue(operation) => self.queues.no_op_outcome(operation, &context).map(respond),
+            Operation::Lock(operation) => self.locks.no_op_outcome(operation, &context).map(respond),
+            Operation::Schedule(operation) => self.schedules.no_op_outcome(operation, &context).map(respond),
             Operation::Session(SessionOperation::Close { session }) => {
                 self.sessions.next_sequence(*session).is_none().then_some(Ok(Reply::SessionClosed))
             }

@@ -1,7 +1,7 @@
 //! Applies a step of the leader's follow-up work, which appends markers, advances a cursor of the life cycle, and may change jobs.
 
 use super::SystemState;
-use super::outcome::ApplyError;
+use super::errors::ApplyError;
 use crate::life_cycle::advance;
 use crate::life_cycle::deletion::{FollowUp, Lane};
 use crate::life_cycle::retention::TimerRelease;

@@ -1,10 +1,15 @@
 //! Where machines meet checkpoints and purges.
 
 use super::SystemState;
-use super::outcome::{ApplyError, Reply};
-use crate::features::checkpoints::CheckpointOperation;
-use crate::features::machines::{Discard, Log, MachineAction, MachineOperation, Ticket};
+use super::errors::ApplyError;
+use super::outcome::{Reply, respond};
+use crate::features::checkpoints::{CheckpointOperation, Checkpoints};
+use crate::features::machines::{
+    CheckpointList, Discard, Log, MachineAction, MachineOperation, RemovalRecord, Ticket,
+};
+use crate::life_cycle::history::History;
 use crate::model::checkpoint::Checkpoint;
+use crate::model::footprint::Footprint;
 use crate::model::grants::Share;
 use crate::types::settings::Settings;
 use crate::types::{Digest, Index};
@@ -45,7 +50,7 @@ impl SystemState {
             CheckpointOperation::Delete { ref name } => self.machines.remove(name),
             CheckpointOperation::Prune { .. } | CheckpointOperation::Replace { .. } => {}
         }
-        self.checkpoints.apply(operation, &self.context(share))
+        respond(self.checkpoints.apply(operation, &self.context(share)))
     }
 
     /// Fails if a save at `index` is certain to be rejected, so that no member need store its bytes.
@@ -78,7 +83,7 @@ impl SystemState {
                 self.extend_idle_checkpoints(point.index);
             }
         }
-        Ok(reply)
+        Ok(reply.into())
     }
 
     /// Removes the checkpoints of a replica that has diverged, unless no replica could start without them.
@@ -121,5 +126,57 @@ impl SystemState {
     pub(crate) fn last_erasure_for(&self, name: &str) -> Index {
         let last_erasure = self.history.removals.last_erasure;
         self.machines.get(name).map_or(last_erasure, |machine| machine.last_erasure(last_erasure))
+    }
+}
+
+impl RemovalRecord for History {
+    fn last_changed(&self) -> Index {
+        self.manifest.last_changed
+    }
+
+    fn min_reader_position(&self) -> Index {
+        self.manifest.min_reader_position()
+    }
+
+    fn changed_match(&self, names: &Footprint) -> Index {
+        History::changed_match(self, names)
+    }
+
+    fn missing_match(&self, names: &Footprint) -> Index {
+        History::missing_match(self, names)
+    }
+
+    fn dropped_tombstone(&self, names: &Footprint) -> Index {
+        History::dropped_tombstone(self, names)
+    }
+
+    fn may_have_expired_with_tags(&self, names: &Footprint) -> bool {
+        History::may_have_expired_with_tags(self, names)
+    }
+
+    fn has_streams(&self) -> bool {
+        self.removals.has_streams
+    }
+
+    fn last_deletion(&self) -> Index {
+        self.deletions.last
+    }
+
+    fn last_erasure(&self) -> Index {
+        self.removals.last_erasure
+    }
+
+    fn purge_target(&self) -> Option<Index> {
+        self.deletions.purge.map(|purge| purge.target)
+    }
+}
+
+impl CheckpointList for Checkpoints {
+    fn listed(&self, name: &str) -> &[Checkpoint] {
+        self.get(name)
+    }
+
+    fn valid_through(&self, name: &str, index: Index) -> Index {
+        Checkpoints::valid_through(self, name, index)
     }
 }

@@ -22,6 +22,8 @@ mod chain;
 mod command;
 mod dispatch;
 mod dry_run;
+mod epochs;
+mod errors;
 pub mod export;
 mod follow_up;
 mod grants;
@@ -41,13 +43,14 @@ pub use crate::life_cycle::Trimming;
 pub use crate::model::errors::CommandError;
 pub use chain::Chain;
 pub use command::{Command, Operation};
+pub use errors::ApplyError;
 pub use grants::{GrantOperation, Holdings};
-pub use outcome::{ApplyError, CommandOutcome, Origin, Reply};
+pub use outcome::{CommandOutcome, Origin, Reply};
 pub use parts::MutableParts;
 
 use crate::features::checkpoints::Checkpoints;
 use crate::features::consumers::Consumers;
-use crate::features::demotion::{DemotionOperation, Demotions};
+use crate::features::demotion::Demotions;
 use crate::features::keys::IndexedKeys;
 use crate::features::locks::Locks;
 use crate::features::machines::Machines;
@@ -262,7 +265,7 @@ impl SystemState {
                 Effect::LeaderStart(ballot)
             }
             // Its clients got the response that nothing was appended, so nothing may be.
-            Value::Batch { ballot, .. } if self.is_void(ballot) => Effect::None,
+            Value::Batch { ballot, .. } if self.leaders.is_void(ballot) => Effect::None,
             Value::Batch { advance, commands, .. } => {
                 self.apply_batch(advance, time, commands, &mut outcomes)
             }
@@ -316,16 +319,6 @@ impl SystemState {
     pub(crate) fn end_point(&self) -> SnapshotPoint {
         let (stored_bytes, log_time) = (self.stored_bytes, self.log_time);
         SnapshotPoint { slot: self.applied, index: self.last_index, stored_bytes, log_time }
-    }
-
-    fn change_demotion(&mut self, operation: DemotionOperation) -> Result<Reply, ApplyError> {
-        let was_demoted = self.is_demoted();
-        self.demotions.apply(operation, self.last_index)?;
-        // A reset is followed by a recovery, which releases the leases.
-        if was_demoted && !self.is_demoted() && operation != DemotionOperation::Reset {
-            self.queues.renew_leases(self.log_time);
-        }
-        Ok(Reply::Demotion { current: self.demotions.current, last_index: self.last_index })
     }
 
     /// Whether the log rejects the writes of clients.

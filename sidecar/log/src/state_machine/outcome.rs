@@ -1,20 +1,18 @@
-//! The outcomes of commands, which all machines share: replies, errors, and their part in the chain.
+//! The outcomes of commands: the replies of all features as clients get them, and the part of each outcome in the hash chain.
 
-use crate::features::demotion::{Demotion, DemotionRejected};
+use super::errors::ApplyError;
+use crate::features::checkpoints::CheckpointReply;
+use crate::features::consumers::ConsumerReply;
+use crate::features::demotion::Demotion;
 use crate::features::locks::LockReply;
-use crate::features::machines::MachineError;
 use crate::features::membership::epoch_slot;
 use crate::features::queues::QueueReply;
-use crate::features::sessions::{IdentityRejected, Outcome};
-use crate::model::conflicts::Undecided;
+use crate::features::schedules::ScheduleReply;
+use crate::features::sessions::{IdentityRejected, Outcome, SessionReply};
 use crate::model::encoding::Writer;
-use crate::model::errors::CommandError;
-use crate::model::limits;
-use crate::types::settings::{Settings, SettingsError};
-use crate::types::{Incarnation, Index, MemberId, RequestId, SessionId, Slot, Time};
+use crate::types::settings::Settings;
+use crate::types::{Incarnation, Index, MemberId, RequestId, SessionId, Time};
 use alloc::boxed::Box;
-use alloc::format;
-use alloc::string::String;
 
 /// The member and request that a command came from. That member answers the client when the command is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,140 +84,59 @@ pub enum Reply {
     Done,
 }
 
-/// Why an applied command changed nothing.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ApplyError {
-    /// The newest leadership is not the one that the command is fenced to.
-    #[error(
-        "the fence is outdated, the current fencing epoch is {epoch}: only the current leader may append"
-    )]
-    Fenced {
-        /// The fencing epoch of the newest leadership.
-        epoch: Slot,
-    },
-    /// Its session or idempotency key is rejected.
-    #[error(transparent)]
-    Identity(#[from] IdentityRejected),
-    /// It exceeds the limits in force.
-    #[error(transparent)]
-    Invalid(#[from] CommandError),
-    /// The settings change is rejected.
-    #[error(transparent)]
-    Settings(#[from] SettingsError),
-    /// The index of a consumer, queue, condition or checkpoint is already trimmed.
-    #[error("the log begins at index {first} now: earlier entries were trimmed")]
-    Compacted {
-        /// The first index in the log.
-        first: Index,
-    },
-    /// The index of a consumer, queue, condition or checkpoint, or a key's `minted_at`, is after the end of the log.
-    #[error("the log ends at index {tail}: give an index at or before it")]
-    BeyondTail {
-        /// The last index.
-        tail: Index,
-    },
-    /// The maximum number of consumers is registered.
-    #[error(
-        "a log has at most {} consumers, and a grant its quota.rowsPercent of them: delete an unused one, which loses its position",
-        limits::CONSUMERS
-    )]
-    TooManyConsumers,
-    /// The names of checkpoints, or the grant's share of them, are used up.
-    #[error(
-        "the {} names of checkpoints, or this grant's share of them, are in use: raise quota.rowsPercent, or delete an \
-         unused one, which loses its state",
-        limits::CHECKPOINT_NAMES
-    )]
-    TooManyCheckpoints,
-    /// An operation on a machine is rejected.
-    #[error(transparent)]
-    Machine(#[from] MachineError),
-    /// The consumer to move is not registered.
-    #[error(
-        "no consumer {name:?} is registered: register it first. If it has expired or was deleted, give the last `index` that it \
-         has processed, or it gets all entries again"
-    )]
-    NoSuchConsumer {
-        /// Its name.
-        name: String,
-    },
-    /// An entry matches the append's condition.
-    #[error("{}", describe_conflict(*.conflict))]
-    ConditionFailed {
-        /// Its index; 0 if the stream never had the version that an exact condition expects.
-        conflict: Index,
-    },
-    /// The append's condition or key cannot be decided from its check and the conflict window. Nothing is remembered of
-    /// it, so its member searches the tag index again and resubmits it.
-    #[error(
-        "this member's index was too far behind to decide the condition or key, or it lacks a history file: retry, or use another member"
-    )]
-    Recheck,
-    /// A receipt in the append's acknowledgement is not valid.
-    #[error("the job at index {index} was claimed again, settled or deleted: drop this result")]
-    LeaseLost {
-        /// The job's index.
-        index: Index,
-    },
-    /// There is no queue with this name.
-    #[error("there is no queue {name:?}: create it first")]
-    NoSuchQueue {
-        /// Its name.
-        name: String,
-    },
-    /// A queue with this name has a configuration that cannot be changed to the requested one.
-    #[error(
-        "the queue {name:?} exists with another `order_by`: create it with the one that it has. To change that, pause it, and \
-         update it with `order_by` and `after`: that drops its jobs up to `after`, and repeats the finished ones after it"
-    )]
-    QueueExists {
-        /// Its name.
-        name: String,
-    },
-    /// The queues would exceed their number.
-    #[error(
-        "a log has at most {} queues, and a grant has its quota.rowsPercent of them: delete an unused queue, which drops its \
-         unfinished jobs",
-        limits::QUEUES
-    )]
-    TooManyQueues,
-    /// A token is not its lock's current one.
-    #[error("the lock is no longer held with this token: stop the work, and acquire it again")]
-    LockLost,
-    /// There is no record for another holder or waiter.
-    #[error(
-        "a lock has at most {} waiters, a log {} holders and waiters, and a grant its quota.rowsPercent of those: release some",
-        limits::LOCK_WAITERS,
-        limits::LOCK_RECORDS
-    )]
-    TooManyLocks,
-    /// There is no record for another schedule.
-    #[error(
-        "a log has at most {} schedules, and a grant its quota.rowsPercent of them: delete an unused one, which ends its ticks",
-        limits::SCHEDULES
-    )]
-    TooManySchedules,
-    /// The schedule has changed since its tick was proposed.
-    #[error("the schedule has changed, or this tick is appended already")]
-    StaleTick,
-    /// The log accepts no writes. Nothing is remembered of the command, so a retry may succeed after the demotion has ended.
-    #[error("this log is demoted and accepts no writes, because {}: {}", .0, .0.advice())]
-    Demoted(Demotion),
-    /// The change of the demotion is rejected.
-    #[error(transparent)]
-    DemotionChange(#[from] DemotionRejected),
+impl From<SessionReply> for Reply {
+    fn from(reply: SessionReply) -> Reply {
+        match reply {
+            SessionReply::Opened(session) => Reply::SessionOpened(session),
+            SessionReply::Closed => Reply::SessionClosed,
+        }
+    }
 }
 
-fn describe_conflict(conflict: Index) -> String {
-    match conflict {
-        Index(0) => {
-            "the stream does not have the expected version: load it, and pass the version that the load returns"
-                .into()
+impl From<ConsumerReply> for Reply {
+    fn from(reply: ConsumerReply) -> Reply {
+        match reply {
+            ConsumerReply::Created(index) => Reply::ConsumerCreated(index),
+            ConsumerReply::Set(index) => Reply::ConsumerSet(index),
+            ConsumerReply::Removed => Reply::ConsumerRemoved,
         }
-        index => format!(
-            "the entry at index {index} conflicts with this append: read the new entries and decide again"
-        ),
     }
+}
+
+impl From<CheckpointReply> for Reply {
+    fn from(reply: CheckpointReply) -> Reply {
+        match reply {
+            CheckpointReply::Saved => Reply::CheckpointSaved,
+            CheckpointReply::Replaced => Reply::CheckpointReplaced,
+            CheckpointReply::Done => Reply::Done,
+        }
+    }
+}
+
+impl From<ScheduleReply> for Reply {
+    fn from(reply: ScheduleReply) -> Reply {
+        match reply {
+            ScheduleReply::Scheduled { created, next } => Reply::Scheduled { created, next },
+            ScheduleReply::Done => Reply::Done,
+        }
+    }
+}
+
+impl From<LockReply> for Reply {
+    fn from(reply: LockReply) -> Reply {
+        Reply::Lock(Box::new(reply))
+    }
+}
+
+impl From<QueueReply> for Reply {
+    fn from(reply: QueueReply) -> Reply {
+        Reply::Queue(reply)
+    }
+}
+
+/// Converts a feature's result into the response that its client gets.
+pub(super) fn respond(result: Result<impl Into<Reply>, impl Into<ApplyError>>) -> Result<Reply, ApplyError> {
+    result.map(Into::into).map_err(Into::into)
 }
 
 /// Adds an outcome to the input of the chain: enough to make the chains of members differ if they decided
@@ -331,11 +248,5 @@ impl Outcome {
             Outcome::LeaseLost { index } => Err(ApplyError::LeaseLost { index }),
             Outcome::LockLost => Err(ApplyError::LockLost),
         }
-    }
-}
-
-impl From<Undecided> for ApplyError {
-    fn from(_: Undecided) -> ApplyError {
-        ApplyError::Recheck
     }
 }

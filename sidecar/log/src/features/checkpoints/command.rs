@@ -64,3 +64,13 @@ impl CheckpointOperation {
         Ok(names::check(self.name())?)
     }
 }
+
+/// The result of an operation on checkpoints.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CheckpointReply {
+    Saved,
+    /// The checkpoint is saved in place of another state at the same index.
+    Replaced,
+    /// An operation other than a save was applied.
+    Done,
+}

@@ -1,16 +1,19 @@
 //! The applications' checkpoints, by name. The log is not trimmed past the newest one of any name.
 
 mod command;
+mod error;
 
 pub use command::CheckpointOperation;
+pub(crate) use command::CheckpointReply;
+pub(crate) use error::CheckpointError;
 
 use crate::model::checkpoint::Checkpoint;
 use crate::model::context::Context;
 use crate::model::encoding::is_default;
+use crate::model::errors::PositionError;
 use crate::model::grants::Owner;
 use crate::model::limits;
 use crate::model::violation::{Violation, ensure, ensure_le};
-use crate::state_machine::{ApplyError, Reply};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -162,7 +165,7 @@ impl Checkpoints {
         &mut self,
         operation: CheckpointOperation,
         context: &Context,
-    ) -> Result<Reply, ApplyError> {
+    ) -> Result<CheckpointReply, CheckpointError> {
         match operation {
             CheckpointOperation::Save { name, checkpoint } => return self.save(name, checkpoint, context),
             CheckpointOperation::Replace { name, mut checkpoints } if !checkpoints.is_empty() => {
@@ -178,7 +181,7 @@ impl Checkpoints {
                 self.remove(&name)
             }
         }
-        Ok(Reply::Done)
+        Ok(CheckpointReply::Done)
     }
 
     /// The response to an operation that is known to change nothing.
@@ -186,29 +189,34 @@ impl Checkpoints {
         &self,
         operation: &CheckpointOperation,
         context: &Context,
-    ) -> Option<Result<Reply, ApplyError>> {
+    ) -> Option<Result<CheckpointReply, CheckpointError>> {
         match operation {
             CheckpointOperation::Save { name, .. } => self.check_name(name, context).err().map(Err),
-            _ => self.get(operation.name()).is_empty().then_some(Ok(Reply::Done)),
+            _ => self.get(operation.name()).is_empty().then_some(Ok(CheckpointReply::Done)),
         }
     }
 
     /// Checks that the name exists, or that its owner's share of the names has room for it.
-    pub(crate) fn check_name(&self, name: &str, context: &Context) -> Result<(), ApplyError> {
+    pub(crate) fn check_name(&self, name: &str, context: &Context) -> Result<(), CheckpointError> {
         let owner = context.owner();
         let own = self.0.values().filter(|series| series.owner == owner).count();
         match self.0.contains_key(name)
             || context.admits(own + 1, self.0.len() - own, limits::CHECKPOINT_NAMES)
         {
             true => Ok(()),
-            false => Err(ApplyError::TooManyCheckpoints),
+            false => Err(CheckpointError::TooMany),
         }
     }
 
-    fn save(&mut self, name: String, checkpoint: Checkpoint, context: &Context) -> Result<Reply, ApplyError> {
+    fn save(
+        &mut self,
+        name: String,
+        checkpoint: Checkpoint,
+        context: &Context,
+    ) -> Result<CheckpointReply, CheckpointError> {
         // A replica needs every entry after its checkpoint.
         if checkpoint.index < context.last_changed {
-            return Err(ApplyError::Compacted { first: context.last_changed.next() });
+            return Err(PositionError::Compacted { first: context.last_changed.next() }.into());
         }
         context.check_retained(checkpoint.index)?;
         self.check_name(&name, context)?;
@@ -230,7 +238,7 @@ impl Checkpoints {
         if listed.len() > limits::CHECKPOINTS {
             listed.remove(0);
         }
-        Ok(if differs { Reply::CheckpointReplaced } else { Reply::CheckpointSaved })
+        Ok(if differs { CheckpointReply::Replaced } else { CheckpointReply::Saved })
     }
 
     pub(crate) fn check_invariants(&self, last_index: Index) -> Result<(), Violation> {

@@ -108,3 +108,13 @@ impl ConsumerOperation {
         }
     }
 }
+
+/// The result of an operation on a consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConsumerReply {
+    /// A new consumer is registered at this index.
+    Created(Index),
+    /// A registered consumer is at this index.
+    Set(Index),
+    Removed,
+}

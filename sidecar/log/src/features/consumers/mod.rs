@@ -1,15 +1,18 @@
 //! Consumers: named positions in the log, past which it is not trimmed (docs: reference/api.md, "Consumers").
 
 mod command;
+mod error;
 
 pub use command::ConsumerOperation;
+pub(crate) use command::ConsumerReply;
+pub(crate) use error::ConsumerError;
 
 use crate::model::arithmetic::Minus;
 use crate::model::context::Context;
+use crate::model::errors::PositionError;
 use crate::model::grants::Owner;
 use crate::model::limits;
 use crate::model::violation::{Violation, ensure, ensure_le};
-use crate::state_machine::{ApplyError, Reply};
 use crate::types::Index;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -87,26 +90,33 @@ impl Consumers {
     /// Checks that a consumer has missed no entry.
     ///
     /// # Errors
-    /// [`ApplyError::Compacted`] if it may have, until it is moved by a seek.
-    pub fn check_intact(&self, name: &str) -> Result<(), ApplyError> {
-        self.overrun.get(name).map_or(Ok(()), |last| Err(ApplyError::Compacted { first: last.next() }))
+    /// [`PositionError::Compacted`] if it may have, until it is moved by a seek.
+    pub fn check_intact(&self, name: &str) -> Result<(), PositionError> {
+        self.overrun.get(name).map_or(Ok(()), |last| Err(PositionError::Compacted { first: last.next() }))
     }
 
     /// Returns the position after the operation, or `None` if there is no consumer then.
-    fn decide(&self, operation: &ConsumerOperation, context: &Context) -> Result<Option<Index>, ApplyError> {
+    fn decide(
+        &self,
+        operation: &ConsumerOperation,
+        context: &Context,
+    ) -> Result<Option<Index>, ConsumerError> {
         use ConsumerOperation as Op;
         match (operation, self.positions.get(operation.name())) {
             (Op::Remove { .. }, _) => Ok(None),
             (Op::Advance { name, .. } | Op::Seek { name, .. }, None) => {
-                Err(ApplyError::NoSuchConsumer { name: name.clone() })
+                Err(ConsumerError::NotFound { name: name.clone() })
             }
-            (Op::Seek { index, .. }, Some(_)) => context.check_retained(*index).map(|()| Some(*index)),
+            (Op::Seek { index, .. }, Some(_)) => {
+                context.check_retained(*index)?;
+                Ok(Some(*index))
+            }
             (Op::Set { index, .. } | Op::Advance { index, .. } | Op::Lease { index, .. }, Some(position)) => {
                 if index > position {
                     self.check_intact(operation.name())?;
                 }
                 match *index > context.last_index {
-                    true => Err(ApplyError::BeyondTail { tail: context.last_index }),
+                    true => Err(PositionError::BeyondTail { tail: context.last_index }.into()),
                     false => Ok(Some(*index.max(position))),
                 }
             }
@@ -116,7 +126,7 @@ impl Consumers {
                 let own = self.owners.values().filter(|other| **other == owner).count();
                 match context.admits(own + 1, self.positions.len().minus(own), limits::CONSUMERS) {
                     true => Ok(Some(*index)),
-                    false => Err(ApplyError::TooManyConsumers),
+                    false => Err(ConsumerError::TooMany),
                 }
             }
         }
@@ -127,7 +137,7 @@ impl Consumers {
         &self,
         operation: &ConsumerOperation,
         context: &Context,
-    ) -> Option<Result<Reply, ApplyError>> {
+    ) -> Option<Result<ConsumerReply, ConsumerError>> {
         let name = operation.name();
         let may_have_gap = self.overrun.contains_key(name)
             || self.registered_at.get(name).is_some_and(|index| *index < context.purging_through);
@@ -136,7 +146,7 @@ impl Consumers {
             || matches!(operation, ConsumerOperation::Lease { expiry, .. } if !expiry.is_zero());
         match self.decide(operation, context) {
             Ok(next) if renews || next.as_ref() != self.positions.get(name) => None,
-            unchanged => Some(unchanged.map(|next| next.map_or(Reply::ConsumerRemoved, Reply::ConsumerSet))),
+            unchanged => Some(unchanged.map(|next| next.map_or(ConsumerReply::Removed, ConsumerReply::Set))),
         }
     }
 
@@ -144,11 +154,11 @@ impl Consumers {
         &mut self,
         operation: ConsumerOperation,
         context: &Context,
-    ) -> Result<Reply, ApplyError> {
+    ) -> Result<ConsumerReply, ConsumerError> {
         let name = operation.name();
         let Some(index) = self.decide(&operation, context)? else {
             self.remove(name);
-            return Ok(Reply::ConsumerRemoved);
+            return Ok(ConsumerReply::Removed);
         };
         self.renew(name, context.now);
         if matches!(operation, ConsumerOperation::Seek { .. }) {
@@ -165,11 +175,11 @@ impl Consumers {
             };
         }
         if self.positions.insert(name.into(), index).is_some() {
-            return Ok(Reply::ConsumerSet(index));
+            return Ok(ConsumerReply::Set(index));
         }
         self.owners.extend(context.owner().map(|grant| (name.into(), Some(grant))));
         self.registered_at.insert(name.into(), context.last_index);
-        Ok(Reply::ConsumerCreated(index))
+        Ok(ConsumerReply::Created(index))
     }
 
     fn renew(&mut self, name: &str, now: Duration) {

@@ -1,14 +1,13 @@
 //! What every member does with a chosen operation on a lock, and when log time advances.
 
 use super::command::{LockAction, LockOperation, LockRequest, LockValue};
+use super::error::LockError;
 use super::reply::LockReply;
 use super::{Contender, Lock, Locks};
 use crate::model::arithmetic::log_time_after;
 use crate::model::context::Context;
 use crate::model::grants::Owner;
 use crate::model::limits;
-use crate::state_machine::{ApplyError, Reply};
-use alloc::boxed::Box;
 use core::time::Duration;
 
 /// What an operation does to the contenders of its lock.
@@ -24,7 +23,7 @@ impl Locks {
         &mut self,
         operation: &LockOperation,
         context: &Context,
-    ) -> Result<Reply, ApplyError> {
+    ) -> Result<LockReply, LockError> {
         let (change, name) = (self.decide(operation, context)?, &operation.name);
         let mut lock = self.take(name);
         match change {
@@ -61,7 +60,7 @@ impl Locks {
         &self,
         operation: &LockOperation,
         context: &Context,
-    ) -> Option<Result<Reply, ApplyError>> {
+    ) -> Option<Result<LockReply, LockError>> {
         match self.decide(operation, context) {
             Ok(Change::None) => Some(Ok(self.reply(&operation.name, false))),
             Ok(_) => None,
@@ -69,7 +68,7 @@ impl Locks {
         }
     }
 
-    fn decide<'a>(&self, operation: &'a LockOperation, context: &Context) -> Result<Change<'a>, ApplyError> {
+    fn decide<'a>(&self, operation: &'a LockOperation, context: &Context) -> Result<Change<'a>, LockError> {
         let contenders = self.by_name.get(&operation.name).map_or(&[][..], |lock| &lock.contenders);
         let find = |holder: &str| contenders.iter().position(|other| other.request.holder == holder);
         let holds = |token: u64| self.token(&operation.name) == Some(token);
@@ -83,13 +82,13 @@ impl Locks {
                 None if contenders.len() <= limits::LOCK_WAITERS && self.admits(context) => {
                     Change::Add { request, wait: *wait }
                 }
-                None => return Err(ApplyError::TooManyLocks),
+                None => return Err(LockError::TooMany),
             },
             LockAction::Renew { token, ttl, value } if holds(*token) => {
                 let (ttl, value) = (ttl.unwrap_or_default(), value.as_ref());
                 Change::Renew { position: 0, ttl, wait: Duration::ZERO, value }
             }
-            LockAction::Renew { .. } => return Err(ApplyError::LockLost),
+            LockAction::Renew { .. } => return Err(LockError::Lost),
             LockAction::Release(token) => remove(holds(*token).then_some(0)),
             LockAction::Leave(holder) => remove(find(holder)),
         })
@@ -111,8 +110,8 @@ impl Locks {
         context.admits(own + 1, self.records.values().sum::<usize>() - own, limits::LOCK_RECORDS)
     }
 
-    fn reply(&self, name: &str, released: bool) -> Reply {
-        Reply::Lock(Box::new(LockReply { status: self.status(name), released }))
+    fn reply(&self, name: &str, released: bool) -> LockReply {
+        LockReply { status: self.status(name), released }
     }
 
     /// Takes a lock out of the table, until [`Locks::store`].

@@ -10,11 +10,13 @@
 mod apply;
 mod changes;
 mod command;
+mod error;
 mod invariants;
 mod reply;
 
 pub use changes::{HolderChange, HolderChanges};
 pub use command::{LockAction, LockOperation, LockRequest, LockToken, LockValue};
+pub(crate) use error::LockError;
 pub use reply::{LockReply, LockStatus};
 
 use crate::model::arithmetic::log_time_after;

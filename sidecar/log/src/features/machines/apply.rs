@@ -2,12 +2,12 @@
 
 use super::command::{Change, Event, EventKind, MachineAction, Ticket};
 use super::comparison::{Comparisons, Divergence, note_different_digests, note_equal_digests};
-use super::error::MachineError;
+use super::error::{MachineError, MachineRejection};
 use super::input::{Input, MAX_CATEGORIES, Survey};
+use super::needs::RemovalRecord;
 use super::observation::Fingerprint;
 use super::roster::{Cause, ReplicaName, Roster, Standing, Stop};
 use super::{Machine, Machines, Origin, Record, Registration, coverage};
-use crate::life_cycle::history::History;
 use crate::model::checkpoint::Checkpoint;
 use crate::model::conflicts::ConflictWindow;
 use crate::model::context::Context;
@@ -15,7 +15,6 @@ use crate::model::footprint::Footprint;
 use crate::model::limits;
 use crate::model::query::Query;
 use crate::model::terms::TermHasher;
-use crate::state_machine::ApplyError;
 use crate::types::{Digest, Index, Time};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -28,7 +27,7 @@ const MAX_READERS: usize = 4;
 /// What an operation may read of the rest of the state.
 pub(crate) struct Log<'a> {
     pub(crate) context: Context,
-    pub(crate) history: &'a History,
+    pub(crate) history: &'a dyn RemovalRecord,
     pub(crate) conflicts: &'a ConflictWindow,
     pub(crate) hasher: TermHasher,
     /// Those of the machine's name, ascending.
@@ -45,7 +44,7 @@ impl Machines {
         name: &str,
         action: MachineAction,
         log: &Log<'_>,
-    ) -> Result<Discard, ApplyError> {
+    ) -> Result<Discard, MachineRejection> {
         match (self.position(name), action) {
             (Err(position), MachineAction::Register { query, tombstones, has_state }) => {
                 self.check_room(&log.context)?;
@@ -58,11 +57,11 @@ impl Machines {
         Ok(Discard::new())
     }
 
-    fn check_room(&self, context: &Context) -> Result<(), ApplyError> {
+    fn check_room(&self, context: &Context) -> Result<(), MachineRejection> {
         let owner = context.owner();
         let own = self.0.iter().filter(|machine| machine.record.owner == owner).count();
         let has_room = context.admits(own + 1, self.0.len() - own, limits::CHECKPOINT_NAMES);
-        if has_room { Ok(()) } else { Err(ApplyError::TooManyCheckpoints) }
+        if has_room { Ok(()) } else { Err(MachineRejection::TooMany) }
     }
 
     /// Checks that a checkpoint at `index` may be listed, as far as machines are concerned.
@@ -148,7 +147,7 @@ impl Machine {
         Machine { record: Arc::new(record), last_input: last_index, last_erasure: Index(0) }
     }
 
-    fn apply(&mut self, action: MachineAction, log: &Log<'_>) -> Result<Discard, ApplyError> {
+    fn apply(&mut self, action: MachineAction, log: &Log<'_>) -> Result<Discard, MachineRejection> {
         let last_input = self.last_input(log.context.last_index);
         let mut divergences = Vec::new();
         match action {
@@ -210,10 +209,10 @@ impl Machine {
             self.last_input = survey.last_match.max(log.history.changed_match(&names)).min(through);
         }
         if record.input.has_tombstones() {
-            self.last_input = self.last_input.max(log.history.deletions.last);
+            self.last_input = self.last_input.max(log.history.last_deletion());
         }
         // An erasure can also be input as a match of the query.
-        self.last_erasure = log.history.removals.last_erasure.min(self.last_input);
+        self.last_erasure = log.history.last_erasure().min(self.last_input);
     }
 
     fn widen(
@@ -222,7 +221,7 @@ impl Machine {
         tombstones: &[String],
         checked_through: Index,
         log: &Log<'_>,
-    ) -> Result<(), ApplyError> {
+    ) -> Result<(), MachineRejection> {
         let last_index = log.context.last_index;
         if !self.record.registration.is_surveyed {
             return Err(MachineError::Registering.into());
@@ -234,7 +233,7 @@ impl Machine {
                 return Err(MachineError::QueryTooLarge.into());
             }
             if checked_through < last_index && may_have_match(&added, checked_through, log) {
-                return Err(ApplyError::Recheck);
+                return Err(MachineRejection::Undecided);
             }
             let record = Arc::make_mut(&mut self.record);
             record.input.widen(added);
@@ -282,7 +281,7 @@ impl Machine {
         }
         // While every entry was a command, apply has not recorded their categories.
         let has_all_tombstones =
-            tombstones.is_none() && input.has_all_tombstones() && log.history.removals.has_streams;
+            tombstones.is_none() && input.has_all_tombstones() && log.history.has_streams();
         if query.is_some() {
             input.retain_trials(|_| false);
         }
@@ -291,7 +290,7 @@ impl Machine {
             input.follow_category(category, last_index, last_index);
         }
         self.last_input = self.last_input(last_index);
-        self.last_erasure = self.last_erasure(log.history.removals.last_erasure);
+        self.last_erasure = self.last_erasure(log.history.last_erasure());
         let record = Arc::make_mut(&mut self.record);
         (record.input, record.registration.has_changed) = (input, true);
         Ok(())

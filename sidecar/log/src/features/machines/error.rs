@@ -34,3 +34,19 @@ pub enum MachineError {
     #[error("the machine is still being registered: start one of its replicas, and retry")]
     Registering,
 }
+
+/// Why apply rejects an operation on a machine: for a rule of machines, or for a reason that clients know from other operations.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum MachineRejection {
+    Rule(MachineError),
+    /// Each machine needs a name for its checkpoints, and the names, or the grant's share of them, are used up.
+    TooMany,
+    /// An entry that the wider query matches may have been appended since the member's search.
+    Undecided,
+}
+
+impl From<MachineError> for MachineRejection {
+    fn from(error: MachineError) -> MachineRejection {
+        MachineRejection::Rule(error)
+    }
+}

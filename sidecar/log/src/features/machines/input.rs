@@ -4,7 +4,7 @@
 //! an entry never changes once it is appended, so a replica that replays the log gets what a running one got.
 
 use super::coverage;
-use crate::life_cycle::history::History;
+use super::needs::RemovalRecord;
 use crate::model::entry::{Entry, SystemEntryKind};
 use crate::model::footprint::Footprint;
 use crate::model::query::{Query, TermQuery};
@@ -202,20 +202,30 @@ impl Input {
     }
 
     /// Whether a command after `position` may have been removed or changed.
-    pub(super) fn lacks_command(&self, position: Index, history: &History, hasher: TermHasher) -> bool {
+    pub(super) fn lacks_command(
+        &self,
+        position: Index,
+        history: &dyn RemovalRecord,
+        hasher: TermHasher,
+    ) -> bool {
         // The rule for the entries before the first era is forgotten.
         if position < self.eras[0].after {
             return true;
         }
-        position < history.manifest.last_changed
+        position < history.last_changed()
             && self
                 .eras_after(position)
                 .any(|(era, after)| history.changed_match(&Footprint::of(&era.query, hasher)) > after)
     }
 
     /// Whether a deletion after `position` may have been input, and was purged.
-    pub(super) fn lacks_tombstone(&self, position: Index, history: &History, hasher: TermHasher) -> bool {
-        if position >= history.manifest.last_changed {
+    pub(super) fn lacks_tombstone(
+        &self,
+        position: Index,
+        history: &dyn RemovalRecord,
+        hasher: TermHasher,
+    ) -> bool {
+        if position >= history.last_changed() {
             return false;
         }
         let of_any_stream = history.dropped_tombstone(&Footprint::default());

@@ -19,6 +19,7 @@ mod coverage;
 mod error;
 pub mod hosting;
 mod input;
+mod needs;
 mod observation;
 mod roster;
 mod skips;
@@ -26,7 +27,9 @@ mod skips;
 pub(crate) use apply::{Discard, Log};
 pub use command::{Change, Event, EventKind, MachineAction, MachineOperation, Ticket};
 pub use error::MachineError;
+pub(crate) use error::MachineRejection;
 pub use input::{Input, Search, Survey};
+pub use needs::{CheckpointList, RemovalRecord};
 pub use observation::{Fingerprint, Observation};
 pub use roster::{Cause, Group, Listed, ReplicaName, Roster, Standing, Stop};
 

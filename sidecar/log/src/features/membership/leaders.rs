@@ -6,7 +6,6 @@
 //! apply it alike.
 
 use crate::model::violation::{Violation, ensure, ensure_le};
-use crate::state_machine::SystemState;
 use crate::types::{Ballot, Slot};
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
@@ -15,6 +14,12 @@ use minicbor::{Decode, Encode};
 const MAX_LEADERSHIPS: usize = 1_024;
 /// Bits of an epoch that hold the slot. Epochs stay below 2^53, and so exact in JSON and JavaScript, for 511 recoveries.
 const SLOT_BITS: u32 = 44;
+
+/// The epoch of a slot in the log as it was after this many recoveries. A restore adds an `offset` that depends on its time.
+pub(crate) fn epoch_of(recoveries: u32, offset: u64, slot: Slot) -> Slot {
+    let base = u64::from(recoveries).saturating_mul(1 << SLOT_BITS);
+    Slot(base.saturating_add(offset).saturating_add(slot.0))
+}
 
 /// An epoch without its recovery count.
 pub(crate) fn epoch_slot(epoch: Slot) -> Slot {
@@ -61,64 +66,22 @@ impl Leaders {
         }
         Ok(())
     }
-}
-
-impl SystemState {
-    /// The epoch of a slot in the log as it was after this many recoveries. A restore adds its time
-    /// (docs: design/recovery.md, "Fencing epochs").
-    fn epoch(&self, recoveries: u32, slot: Slot) -> Slot {
-        let base = u64::from(recoveries).saturating_mul(1 << SLOT_BITS);
-        Slot(base.saturating_add(self.copies.epoch_offset(recoveries)).saturating_add(slot.0))
-    }
-
-    /// The number after which the tokens of locks continue, at the recovery that is being applied.
-    pub(crate) fn token_floor(&self) -> u64 {
-        // The offset of a restore is its time less its last slot, and the floor must depend on the time alone.
-        let has_offset = self.copies.epoch_offset(self.recoveries) > 0;
-        self.epoch(self.recoveries, if has_offset { self.applied } else { Slot(0) }).0
-    }
 
     /// The newest LeaderStart: its slot and its ballot.
-    pub fn newest_leader(&self) -> Option<(Slot, Ballot)> {
-        self.leaders.starts.last().copied()
+    pub(crate) fn newest(&self) -> Option<(Slot, Ballot)> {
+        self.starts.last().copied()
     }
 
-    /// The highest ballot of the last 1,024 LeaderStart entries; [`Ballot::ZERO`] before the first. It differs from
-    /// the newest one's only in a log that a disaster recovery assembled.
-    pub fn highest_ballot(&self) -> Ballot {
-        self.leaders.highest
+    pub(crate) fn highest_ballot(&self) -> Ballot {
+        self.highest
     }
 
     /// Whether a batch of `ballot` comes after the LeaderStart of a higher ballot (docs: design/protocol.md, "Settling
     /// earlier requests").
     pub(crate) fn is_void(&self, ballot: Ballot) -> bool {
-        let highest = self.leaders.highest;
-        inject!(VoidByNewest, highest = self.newest_leader().map_or(Ballot::ZERO, |(_, newest)| newest));
+        let highest = self.highest;
+        inject!(VoidByNewest, highest = self.newest().map_or(Ballot::ZERO, |(_, newest)| newest));
         inject!(VoidBatchApplied, return false);
         ballot < highest
-    }
-
-    /// The fencing epoch of the newest applied leadership; 0 if there is none.
-    pub fn fencing_epoch(&self) -> Slot {
-        self.newest_leader().map_or(Slot(0), |(slot, _)| self.epoch(self.recoveries, slot))
-    }
-
-    /// The fencing epoch and ballot of each retained leadership, oldest first.
-    pub fn leaderships(&self) -> Vec<(Slot, Ballot)> {
-        // Only a recovery and the genesis create a configuration without an operation.
-        let configurations = self.configurations.all().iter();
-        let recovered: Vec<Slot> =
-            configurations.filter(|c| c.operation == [0; 16]).map(|c| c.slot).collect();
-        let with_epoch = |&(slot, ballot): &(Slot, Ballot)| {
-            let later = recovered.iter().filter(|recovery| **recovery > slot).count() as u32;
-            (self.epoch(self.recoveries.saturating_sub(later), slot), ballot)
-        };
-        self.leaders.starts.iter().map(with_epoch).collect()
-    }
-
-    /// The slot that a client's fence names in this log. A fence of another log gives a slot that no
-    /// LeaderStart has.
-    pub fn slot_of_fence(&self, fence: Slot) -> Slot {
-        Slot(fence.0.saturating_sub(self.epoch(self.recoveries, Slot(0)).0))
     }
 }

@@ -7,4 +7,4 @@ mod leaders;
 pub use configuration::{Change, ChangeRejected, ConfigurationEntry, Configurations};
 pub use genesis::{Genesis, GenesisError};
 pub use leaders::Leaders;
-pub(crate) use leaders::epoch_slot;
+pub(crate) use leaders::{epoch_of, epoch_slot};

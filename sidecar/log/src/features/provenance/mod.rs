@@ -4,7 +4,6 @@
 //! Both are replicated state because they must travel with the entries, through restores and switchovers.
 
 use crate::model::errors::CommandError;
-use crate::state_machine::Reply;
 use crate::types::ClusterId;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -107,7 +106,7 @@ pub struct Provenance {
 }
 
 impl Provenance {
-    pub(crate) fn apply(&mut self, operation: ProvenanceOperation) -> Reply {
+    pub(crate) fn apply(&mut self, operation: ProvenanceOperation) {
         match operation {
             ProvenanceOperation::PutRecord(record) => {
                 if self.record.version.checked_add(1) == Some(record.version) {
@@ -116,6 +115,5 @@ impl Provenance {
             }
             ProvenanceOperation::Continue { source, successor } => self.succession.extend(source, successor),
         }
-        Reply::Done
     }
 }

@@ -15,7 +15,8 @@ use super::command::{Scan, Segment};
 use super::job::Job;
 use super::pool::RecordLimit;
 use super::queue::{Expedited, Queue};
-use crate::model::conflicts::{ConflictWindow, Undecided};
+use crate::model::conflicts::ConflictWindow;
+use crate::model::errors::Undecided;
 use crate::model::jobs::{Backlog, Cursor, Match};
 use crate::model::terms::{TermHash, TermHasher};
 use crate::types::Index;
@@ -25,9 +26,9 @@ use core::ops::Bound;
 /// What a scan is checked against.
 #[derive(Clone, Copy)]
 pub(crate) struct LogEnd<'a> {
-    /// See [`SystemState::due_end`](crate::state_machine::SystemState::due_end).
+    /// The cursor that has passed all jobs that are due. No later entry is before it.
     pub(crate) end: Cursor,
-    /// See [`SystemState::jobs_gone_through`](crate::state_machine::SystemState::jobs_gone_through).
+    /// The log has no entries up to this index, so the jobs that a request carries from there are ignored.
     pub(crate) gone_through: Index,
     pub(crate) conflicts: &'a ConflictWindow,
     pub(crate) hasher: TermHasher,

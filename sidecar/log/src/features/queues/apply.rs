@@ -5,13 +5,13 @@ use super::admission::LogEnd;
 use super::claim_ids::ClaimStatus;
 use super::command::{QueueAction, QueueOperation, QueueUpdate, Seek, Withdrawal};
 use super::config::{QueueConfig, require};
+use super::error::QueueError;
 use super::pool::RecordLimit;
 use super::queue::Queue;
 use super::reply::QueueReply;
 use crate::model::context::Context;
 use crate::model::jobs::{Cursor, Match};
 use crate::model::limits;
-use crate::state_machine::ApplyError;
 use crate::types::Index;
 use alloc::string::String;
 use alloc::sync::Arc;
@@ -38,7 +38,7 @@ impl Queues {
         QueueOperation { name, action }: QueueOperation,
         context: &Context,
         log: LogEnd<'_>,
-    ) -> Result<QueueReply, ApplyError> {
+    ) -> Result<QueueReply, QueueError> {
         // Only a claim needs the limit here.
         let is_claim = matches!(action, QueueAction::Claim { .. });
         let limit = if is_claim { self.record_limit_of(&name) } else { RecordLimit(0) };
@@ -51,7 +51,7 @@ impl Queues {
                 QueueReply::Created(self.create(name, config, after, context)?)
             }
             (QueueAction::Delete, _) => QueueReply::Count(self.remove(&name, log.hasher).into()),
-            (_, None) => return Err(ApplyError::NoSuchQueue { name }),
+            (_, None) => return Err(QueueError::NotFound { name }),
             (QueueAction::Claim { max, scan, worker, id }, Some(queue)) => {
                 queue.check_retained(context.min_reader_position)?;
                 queue.admit(&scan, log, limit);
@@ -108,7 +108,7 @@ impl Queues {
         &self,
         QueueOperation { name, action }: &QueueOperation,
         context: &Context,
-    ) -> Option<Result<QueueReply, ApplyError>> {
+    ) -> Option<Result<QueueReply, QueueError>> {
         match (action, self.by_name.get(name)) {
             (QueueAction::Create { config, after }, queue) => {
                 match self.check_create(name, config.clone(), *after, context) {
@@ -117,9 +117,9 @@ impl Queues {
                 }
             }
             (QueueAction::Delete, queue) => queue.is_none().then_some(Ok(QueueReply::Count(0))),
-            (_, None) => Some(Err(ApplyError::NoSuchQueue { name: name.clone() })),
+            (_, None) => Some(Err(QueueError::NotFound { name: name.clone() })),
             (QueueAction::Claim { .. }, Some(queue)) => {
-                queue.check_retained(context.min_reader_position).err().map(Err)
+                queue.check_retained(context.min_reader_position).err().map(|error| Err(error.into()))
             }
             (QueueAction::CancelClaim(id), Some(_)) => {
                 self.has_claim_ended(*id).then_some(Ok(QueueReply::Count(0)))
@@ -167,7 +167,7 @@ impl Queues {
         config: QueueConfig,
         after: Option<Index>,
         context: &Context,
-    ) -> Result<bool, ApplyError> {
+    ) -> Result<bool, QueueError> {
         let config = self.check_create(&name, config, after, context)?;
         if let Some(queue) = self.by_name.get_mut(&name) {
             if queue.config != config {
@@ -196,17 +196,17 @@ impl Queues {
         config: QueueConfig,
         after: Option<Index>,
         context: &Context,
-    ) -> Result<QueueConfig, ApplyError> {
+    ) -> Result<QueueConfig, QueueError> {
         if let Some(Queue { config: current, .. }) = self.by_name.get(name) {
             if (&current.query, &current.order_by) != (&config.query, &config.order_by) {
-                return Err(ApplyError::QueueExists { name: name.into() });
+                return Err(QueueError::Exists { name: name.into() });
             }
             let (widening, created) = (current.widening.clone(), current.created.clone());
             return Ok(self.complete_config(name, QueueConfig { widening, created, ..config }));
         }
         let own = self.by_name.values().filter(|queue| queue.owner == context.owner()).count();
         if !context.admits(own + 1, self.by_name.len() - own, limits::QUEUES) {
-            return Err(ApplyError::TooManyQueues);
+            return Err(QueueError::TooMany);
         }
         context.check_retained(after.unwrap_or(context.min_reader_position))?;
         Ok(config)
@@ -221,7 +221,7 @@ impl Queues {
     }
 
     /// Returns false if the update is based on another revision.
-    fn update(&mut self, name: &str, update: &QueueUpdate, context: &Context) -> Result<bool, ApplyError> {
+    fn update(&mut self, name: &str, update: &QueueUpdate, context: &Context) -> Result<bool, QueueError> {
         let config = self.check_update(name, update, context)?;
         let Some((config, queue)) = config.zip(self.by_name.get_mut(name)) else { return Ok(false) };
         self.last_token += 1;
@@ -240,7 +240,7 @@ impl Queues {
         name: &str,
         update: &QueueUpdate,
         context: &Context,
-    ) -> Result<Option<QueueConfig>, ApplyError> {
+    ) -> Result<Option<QueueConfig>, QueueError> {
         let Some(queue) = self.by_name.get(name).filter(|queue| queue.revision == update.revision) else {
             return Ok(None);
         };

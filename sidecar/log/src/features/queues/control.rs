@@ -14,8 +14,8 @@ use crate::types::Index;
 use alloc::sync::Arc;
 
 impl Queue {
-    /// Whether the action changes this job, and can do so only with a marker. `end` is the log's
-    /// [`due_end`](crate::state_machine::SystemState::due_end).
+    /// Whether the action changes this job, and can do so only with a marker. `end` is the cursor
+    /// that has passed all due jobs.
     pub fn needs_marker(&self, action: JobAction, job: &Match, end: Cursor) -> bool {
         if !self.is_pending(job) {
             return false;

@@ -1,6 +1,7 @@
 //! How a job becomes a dead letter, and how it stops being one.
 
 use super::exceptions::Exception;
+use super::invariants::PART;
 use super::job::{Job, JobState};
 use super::queue::Queue;
 use crate::model::arithmetic::log_time_after;
@@ -197,5 +198,3 @@ impl Queue {
         Ok(())
     }
 }
-
-use crate::features::queues::invariants::PART;

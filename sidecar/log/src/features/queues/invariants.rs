@@ -22,7 +22,7 @@ impl Queues {
         Ok(())
     }
 
-    /// `end` is the log's [`due_end`](crate::state_machine::SystemState::due_end).
+    /// `end` is the cursor that has passed all due jobs.
     pub(crate) fn check_invariants(&self, end: Cursor) -> Result<(), Violation> {
         ensure_le!(PART, self.by_name.len(), limits::QUEUES);
         ensure_le!(PART, self.deleted.len(), limits::DELETED_QUERIES);

@@ -30,6 +30,7 @@ mod config;
 mod control;
 mod dead_letters;
 mod declarations;
+mod error;
 mod exceptions;
 mod finished_jobs;
 mod grant_version;
@@ -44,6 +45,7 @@ mod queue;
 mod reply;
 mod resolve;
 mod status;
+mod withdrawals;
 
 pub(crate) use admission::LogEnd;
 pub use choice::Choice;
@@ -53,6 +55,7 @@ pub use command::{
     Settlement, Withdrawal,
 };
 pub use config::QueueConfig;
+pub(crate) use error::QueueError;
 pub use finished_jobs::FinishedJobs;
 pub use grant_version::{GrantFreshness, GrantVersion};
 pub use job::{ClaimId, DeclarationId, Job, JobState, JobStatus};
@@ -61,6 +64,7 @@ pub use outcomes::JobOutcome;
 pub use pool::RecordLimit;
 pub use queue::{Expedited, Queue};
 pub use reply::{Lease, QueueReply, Receipt};
+pub(crate) use resolve::ClaimContext;
 pub use resolve::{
     ClaimDemand, ClaimStep, JobChooser, JobPage, JobSearch, Lookahead, Markers, QueueProgress, TimerPage,
     TimerSearch, all_timers, root_bucket, skip_timers,
@@ -69,7 +73,6 @@ pub use resolve::{
 use crate::model::arithmetic::log_time_after;
 use crate::model::encoding::is_default;
 use crate::model::range::Range;
-use crate::state_machine::ApplyError;
 use crate::types::Index;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::String;
@@ -116,9 +119,9 @@ impl Queues {
     }
 
     /// Fails unless these queues exist.
-    pub(crate) fn check_required(&self, names: &[String]) -> Result<(), ApplyError> {
+    pub(crate) fn check_required(&self, names: &[String]) -> Result<(), QueueError> {
         match names.iter().find(|name| !self.by_name.contains_key(*name)) {
-            Some(name) => Err(ApplyError::NoSuchQueue { name: name.clone() }),
+            Some(name) => Err(QueueError::NotFound { name: name.clone() }),
             None => Ok(()),
         }
     }

@@ -4,14 +4,15 @@
 use super::Queues;
 use super::command::{JobAction, QueueUpdate, Seek};
 use super::config::require;
+use super::error::QueueError;
 use super::exceptions::Exception;
 use super::jobs::Jobs;
 use super::queue::Queue;
 use crate::model::context::Context;
 use crate::model::entry::JobPosition;
+use crate::model::errors::Undecided;
 use crate::model::jobs::{Backlog, Cursor, FiredTimers, QueryVersion};
 use crate::model::limits;
-use crate::state_machine::ApplyError;
 use crate::types::Index;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -26,9 +27,9 @@ impl Queue {
     ///
     /// The queue may have another query by now. An entry that the former query lost with one of its streams can be a job of the new
     /// query through another stream, so a delayed cancellation must not reach it.
-    pub(super) fn check_generation(&self, generation: u64) -> Result<(), ApplyError> {
+    pub(super) fn check_generation(&self, generation: u64) -> Result<(), QueueError> {
         if generation != 0 && generation != self.generation() {
-            return Err(ApplyError::Recheck);
+            return Err(Undecided.into());
         }
         Ok(())
     }
@@ -43,7 +44,7 @@ impl Queue {
         self.min_cursor().timer < fired.through
     }
 
-    pub(super) fn check_seek(&self, update: &QueueUpdate, context: &Context) -> Result<(), ApplyError> {
+    pub(super) fn check_seek(&self, update: &QueueUpdate, context: &Context) -> Result<(), QueueError> {
         let changes_groups = update.config.order_by != self.config.order_by;
         let Some(Seek::After(after)) = update.seek else {
             let rule = "`order_by` changes only with a seek: pause the queue, and update it with both `order_by` and \
@@ -67,9 +68,9 @@ impl Queue {
             "`order_by` cannot change while scheduled jobs that were retried early are unfinished: let them finish, or cancel them, which drops their work",
         )?;
         if !self.unreported_deaths.is_empty() {
-            return Err(ApplyError::Recheck);
+            return Err(Undecided.into());
         }
-        context.check_retained(after)
+        Ok(context.check_retained(after)?)
     }
 
     /// Applies a checked seek, after the queue has got its new configuration and revision.

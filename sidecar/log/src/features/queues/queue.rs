@@ -8,12 +8,12 @@ use super::jobs::Jobs;
 use super::reply::{Lease, Receipt};
 use crate::model::arithmetic::log_time_after;
 use crate::model::encoding::is_default;
+use crate::model::errors::PositionError;
 use crate::model::grants::Owner;
 use crate::model::jobs::{Backlog, Cursor, JobFilter, Match, QueryVersion};
 use crate::model::limits;
 use crate::model::range::Range;
 use crate::model::terms::TermHash;
-use crate::state_machine::ApplyError;
 use crate::types::Index;
 use crate::types::settings::Settings;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -281,14 +281,14 @@ impl Queue {
     /// Checks that the log, trimmed through this index, has all that the queue needs.
     ///
     /// # Errors
-    /// [`ApplyError::Compacted`] if the queue has exceeded its grant's retention hold.
-    pub fn check_retained(&self, trimmed: Index) -> Result<(), ApplyError> {
+    /// [`PositionError::Compacted`] if the queue has exceeded its grant's retention hold.
+    pub fn check_retained(&self, trimmed: Index) -> Result<(), PositionError> {
         if let Some(lost) = self.overrun {
-            return Err(ApplyError::Compacted { first: lost.next() });
+            return Err(PositionError::Compacted { first: lost.next() });
         }
         // A trim passes only the queue of a grant. A local client's queue has no hold limit.
         if self.owner.is_some() && self.trim_limit() < trimmed {
-            return Err(ApplyError::Compacted { first: trimmed.next() });
+            return Err(PositionError::Compacted { first: trimmed.next() });
         }
         Ok(())
     }

@@ -21,8 +21,8 @@ impl Queue {
         }
     }
 
-    /// The status of an unfinished job without a record. `end` is the log's
-    /// [`due_end`](crate::state_machine::SystemState::due_end).
+    /// The status of an unfinished job without a record. `end` is the cursor
+    /// that has passed all due jobs.
     pub fn pending_status(&self, job: &Match, end: Cursor) -> JobStatus {
         if job.jiffy >= end.timer.jiffy && !self.expedited.contains_key(&job.index) {
             JobStatus::Scheduled

@@ -1,12 +1,12 @@
 //! What every member does with a chosen operation on a schedule, and with a tick.
 
-use super::command::{Advance, ScheduleAction, ScheduleConfig, ScheduleOperation, TickCursor};
+use super::command::{Advance, ScheduleAction, ScheduleConfig, ScheduleOperation, ScheduleReply, TickCursor};
+use super::error::ScheduleError;
 use super::{Schedule, Schedules};
 use crate::model::context::Context;
-use crate::model::errors::CommandError;
+use crate::model::errors::{CommandError, Undecided};
 use crate::model::grants::Owner;
 use crate::model::limits;
-use crate::state_machine::{ApplyError, Reply};
 use crate::types::{Index, Time};
 use alloc::string::String;
 
@@ -19,31 +19,31 @@ impl Schedules {
         operation: ScheduleOperation,
         context: &Context,
         due_clock: Time,
-    ) -> Result<Reply, ApplyError> {
+    ) -> Result<ScheduleReply, ScheduleError> {
         if let Some(outcome) = self.no_op_outcome(&operation, context) {
             return outcome;
         }
         let ScheduleOperation { name, action } = operation;
         match action {
             ScheduleAction::Put { config, next, start } => {
-                let through = start.ok_or(ApplyError::Recheck)?.max(due_clock);
+                let through = start.ok_or(Undecided)?.max(due_clock);
                 return Ok(self.put(name, config, context.owner(), TickCursor { through, next: Some(next) }));
             }
             ScheduleAction::Delete => self.remove(&name),
             ScheduleAction::Advance(advance) => self.advance(&name, advance, None),
         }
-        Ok(Reply::Done)
+        Ok(ScheduleReply::Done)
     }
 
     pub(crate) fn no_op_outcome(
         &self,
         ScheduleOperation { name, action }: &ScheduleOperation,
         context: &Context,
-    ) -> Option<Result<Reply, ApplyError>> {
+    ) -> Option<Result<ScheduleReply, ScheduleError>> {
         let (current, owner) = (self.by_name.get(name), context.owner());
         let config = match action {
             ScheduleAction::Put { config, .. } => config,
-            ScheduleAction::Delete => return current.is_none().then_some(Ok(Reply::Done)),
+            ScheduleAction::Delete => return current.is_none().then_some(Ok(ScheduleReply::Done)),
             ScheduleAction::Advance(advance) => return self.check_advance(name, *advance).err().map(Err),
         };
         let bytes = config.entry.size() + name.len() + TICK_HEADER_BYTES;
@@ -53,14 +53,20 @@ impl Schedules {
         }
         if let Some(current) = current.filter(|current| current.owner == owner) {
             return (current.config == *config)
-                .then_some(Ok(Reply::Scheduled { created: false, next: current.cursor.next }));
+                .then_some(Ok(ScheduleReply::Scheduled { created: false, next: current.cursor.next }));
         }
         let own = self.by_name.values().filter(|schedule| schedule.owner == owner).count();
         let others = self.by_name.len() - own - usize::from(current.is_some());
-        (!context.admits(own + 1, others, limits::SCHEDULES)).then_some(Err(ApplyError::TooManySchedules))
+        (!context.admits(own + 1, others, limits::SCHEDULES)).then_some(Err(ScheduleError::TooMany))
     }
 
-    fn put(&mut self, name: String, config: ScheduleConfig, owner: Owner, start: TickCursor) -> Reply {
+    fn put(
+        &mut self,
+        name: String,
+        config: ScheduleConfig,
+        owner: Owner,
+        start: TickCursor,
+    ) -> ScheduleReply {
         let former = self.by_name.get(&name);
         let has_same_ticks = |former: &&Schedule| {
             former.config.cron == config.cron && former.config.time_zone == config.time_zone
@@ -72,13 +78,13 @@ impl Schedules {
         self.last_revision = self.last_revision.wrapping_add(1);
         let schedule =
             Schedule { config, owner, revision: self.last_revision, cursor, last_time, last_index };
-        Reply::Scheduled { created: self.by_name.insert(name, schedule).is_none(), next: cursor.next }
+        ScheduleReply::Scheduled { created: self.by_name.insert(name, schedule).is_none(), next: cursor.next }
     }
 
-    pub(crate) fn check_advance(&self, name: &str, advance: Advance) -> Result<(), ApplyError> {
-        let schedule = self.by_name.get(name).ok_or(ApplyError::StaleTick)?;
+    pub(crate) fn check_advance(&self, name: &str, advance: Advance) -> Result<(), ScheduleError> {
+        let schedule = self.by_name.get(name).ok_or(ScheduleError::StaleTick)?;
         inject!(TickRepeated, return Ok(()));
-        if schedule.revision == advance.revision { Ok(()) } else { Err(ApplyError::StaleTick) }
+        if schedule.revision == advance.revision { Ok(()) } else { Err(ScheduleError::StaleTick) }
     }
 
     /// Moves a schedule's cursor, past the entry at `appended` if there is one.

@@ -163,3 +163,12 @@ impl ScheduleOperation {
         }
     }
 }
+
+/// The result of an operation on a schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ScheduleReply {
+    /// The schedule exists, and has its next tick at this time.
+    Scheduled { created: bool, next: Option<Time> },
+    /// The schedule was deleted or advanced.
+    Done,
+}

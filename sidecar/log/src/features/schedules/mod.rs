@@ -4,11 +4,14 @@
 
 mod apply;
 mod command;
+mod error;
 mod invariants;
 
+pub(crate) use command::ScheduleReply;
 pub use command::{
     Advance, MissedTicks, ScheduleAction, ScheduleConfig, ScheduleOperation, TICK_HEADERS, Tick, TickCursor,
 };
+pub(crate) use error::ScheduleError;
 
 use crate::model::grants::Owner;
 use crate::types::{Index, Time};

@@ -60,3 +60,10 @@ pub enum Identity {
         minted_at: Option<Index>,
     },
 }
+
+/// The result of an operation on a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SessionReply {
+    Opened(SessionId),
+    Closed,
+}

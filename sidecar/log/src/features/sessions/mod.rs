@@ -4,6 +4,7 @@
 mod command;
 mod error;
 
+pub(crate) use command::SessionReply;
 pub use command::{Identity, SessionOperation};
 pub use error::IdentityRejected;
 
@@ -12,7 +13,6 @@ use crate::model::context::Context;
 use crate::model::grants::{GrantName, Share};
 use crate::model::limits;
 use crate::model::violation::{Violation, ensure, ensure_le};
-use crate::state_machine::{ApplyError, Reply};
 use crate::types::settings::Limits;
 use crate::types::{Index, SessionId};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -190,13 +190,13 @@ impl Sessions {
         &mut self,
         operation: SessionOperation,
         context: &Context,
-    ) -> Result<Reply, ApplyError> {
+    ) -> Result<SessionReply, IdentityRejected> {
         Ok(match operation {
-            SessionOperation::Open => Reply::SessionOpened(self.open(None, context)?),
-            SessionOperation::OpenAs { session } => Reply::SessionOpened(self.open(Some(session), context)?),
+            SessionOperation::Open => SessionReply::Opened(self.open(None, context)?),
+            SessionOperation::OpenAs { session } => SessionReply::Opened(self.open(Some(session), context)?),
             SessionOperation::Close { session } => {
                 self.close(session);
-                Reply::SessionClosed
+                SessionReply::Closed
             }
         })
     }

@@ -17,15 +17,12 @@ mod stream;
 pub use reservation::LoadedPage;
 pub use stream::{CachedStream, EncodedPage, Encoder};
 
-use crate::features::sessions::Identity;
 use crate::life_cycle::history::History;
-use crate::model::conditions::{IndexCheck, StateCheck};
+use crate::model::conditions::{Condition, IndexCheck, StateCheck};
 use crate::model::entry::{Entry, LogEntry, SystemEntryKind};
 use crate::model::footprint::Footprint;
 use crate::model::terms::{TermHash, TermHasher, erased_digests};
 use crate::model::violation::{Violation, ensure, ensure_le};
-use crate::state_machine::SystemState;
-use crate::state_machine::appends::Append;
 use crate::types::{Index, Time};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -140,11 +137,6 @@ impl StreamCache {
         inject!(CacheSurvivesSnapshot, self.generation = self.generation.wrapping_sub(1));
         self.generation = self.generation.wrapping_add(1);
         self.through = through;
-    }
-
-    /// Begins to cache streams, once the log has had a leader.
-    pub fn enable_for(&mut self, state: &SystemState) {
-        self.hasher = state.final_hasher();
     }
 
     /// Takes the next applied entries.
@@ -284,51 +276,6 @@ impl StreamCache {
         }
     }
 
-    /// Gives an append the check that a search of the tag index would, if all that it needs is the version of a stream that is cached
-    /// or was just loaded.
-    pub fn check_version(&mut self, append: &mut Append, history: &History) {
-        if let Some(check) = self.check_state(append, history) {
-            append.set_state_check(check);
-        }
-        let needs_search = matches!(append.identity, Identity::Key { .. })
-            || append.ack().is_some()
-            || append.conditions().count() > 1;
-        let Some((tag, expected)) = append.expected_version().filter(|_| !needs_search) else { return };
-        let Some(version) = self.get(tag, history).map(CachedStream::version) else {
-            return self.check_by_recent_load(append, history);
-        };
-        // A higher version is one that this member has yet to apply, or one of a stream that has ended. The search tells which.
-        if expected <= version {
-            let conflict = (expected < version).then_some(version);
-            append.set_check(IndexCheck {
-                change_count: history.change_count(),
-                through: self.through,
-                conflict,
-            });
-        }
-    }
-
-    fn check_by_recent_load(&self, append: &mut Append, history: &History) {
-        // After a deletion, the stream is searched in any case, for what that has changed.
-        if append.condition().is_some_and(|condition| StateCheck::is_needed(history, condition)) {
-            return;
-        }
-        let Some((hasher, (tag, expected))) = self.hasher.zip(append.expected_version()) else { return };
-        if let Some(check) = self.recent_loads.check(hasher.tag(tag), expected, self.through, history) {
-            append.set_check(check);
-        }
-    }
-
-    fn check_state(&mut self, append: &Append, history: &History) -> Option<StateCheck> {
-        let condition = append.condition().filter(|condition| StateCheck::is_needed(history, condition))?;
-        let ((tag, version), through) = (append.expected_version()?, self.through);
-        let stream = self.get(tag, history).filter(|stream| stream.version() == version)?;
-        let is_short = stream.dependencies.len() <= MAX_LISTED_TOMBSTONES;
-        let tombstones =
-            if is_short { stream.dependencies.clone() } else { Vec::from([TermHash::TOMBSTONE]) };
-        Some(StateCheck { through, is_changed: stream.changed_by > condition.state_index, tombstones })
-    }
-
     /// Checks the accounting of memory.
     ///
     /// # Errors
@@ -396,6 +343,63 @@ impl StreamCache {
                 second_chances = 0;
             }
         }
+    }
+
+    /// Begins to cache streams if there is a `hasher`, which the log has once it has had a leader.
+    pub(crate) fn enable(&mut self, hasher: Option<TermHasher>) {
+        self.hasher = hasher;
+    }
+
+    /// The check that a search of the tag index would give for `condition`, which expects a version of the stream `tag`; `None` unless
+    /// the stream is cached or was just loaded.
+    pub(crate) fn version_check(
+        &mut self,
+        tag: &str,
+        condition: &Condition,
+        history: &History,
+    ) -> Option<IndexCheck> {
+        let expected = condition.after;
+        let Some(version) = self.get(tag, history).map(CachedStream::version) else {
+            return self.check_by_recent_load(tag, condition, history);
+        };
+        // A higher version is one that this member has yet to apply, or one of a stream that has ended. The search tells which.
+        (expected <= version).then(|| IndexCheck {
+            change_count: history.change_count(),
+            through: self.through,
+            conflict: (expected < version).then_some(version),
+        })
+    }
+
+    fn check_by_recent_load(
+        &self,
+        tag: &str,
+        condition: &Condition,
+        history: &History,
+    ) -> Option<IndexCheck> {
+        // After a deletion, the stream is searched in any case, for what that has changed.
+        if StateCheck::is_needed(history, condition) {
+            return None;
+        }
+        self.recent_loads.check(self.hasher?.tag(tag), condition.after, self.through, history)
+    }
+
+    /// What deletions have done to the stream `tag` since the client of `condition` has read it; `None` if no deletion can have changed
+    /// it, or if the cache does not have the expected version.
+    pub(crate) fn state_check(
+        &mut self,
+        tag: &str,
+        condition: &Condition,
+        history: &History,
+    ) -> Option<StateCheck> {
+        if !StateCheck::is_needed(history, condition) {
+            return None;
+        }
+        let through = self.through;
+        let stream = self.get(tag, history).filter(|stream| stream.version() == condition.after)?;
+        let is_short = stream.dependencies.len() <= MAX_LISTED_TOMBSTONES;
+        let tombstones =
+            if is_short { stream.dependencies.clone() } else { Vec::from([TermHash::TOMBSTONE]) };
+        Some(StateCheck { through, is_changed: stream.changed_by > condition.state_index, tombstones })
     }
 }
 

@@ -5,8 +5,10 @@ use super::preconditions::{Preconditions, Stub};
 use crate::features::queues::QueueReply;
 use crate::features::sessions::{CachedOutcome, Identity, IdentityRejected, Outcome};
 use crate::model::entry::Entry;
+use crate::model::errors::Undecided;
 use crate::state_machine::SystemState;
-use crate::state_machine::outcome::{ApplyError, Reply};
+use crate::state_machine::errors::ApplyError;
+use crate::state_machine::outcome::Reply;
 use crate::types::{Index, Slot};
 use alloc::vec::Vec;
 
@@ -40,7 +42,7 @@ impl SystemState {
             Identity::Session { session, sequence, acknowledged } => {
                 inject!(
                     ConditionBeforeDeduplication,
-                    if let Some(rejection) = self.decide_condition(&append)? {
+                    if let Some(rejection) = self.checker().decide_condition(&append)? {
                         return rejection.reply(false);
                     }
                 );
@@ -73,7 +75,7 @@ impl SystemState {
         if append.indexed_key().is_none() {
             return Err(ApplyError::Recheck);
         }
-        self.check_key_unused(append)?;
+        self.checker().check_key_unused(append)?;
         if self.is_key_expired(append) { Err(IdentityRejected::KeyExpired.into()) } else { Ok(()) }
     }
 
@@ -160,12 +162,14 @@ impl SystemState {
             return Ok(None);
         };
         self.queues.check_required(queues)?;
-        tick.iter().try_for_each(|tick| self.schedules.check_advance(&tick.name, tick.advance))?;
+        if let Some(tick) = tick {
+            self.schedules.check_advance(&tick.name, tick.advance)?;
+        }
         if lock.as_ref().is_some_and(|lock| !self.locks.is_current(lock)) {
             return Ok(Some(Outcome::LockLost));
         }
         let lost = self.find_lost_job(append)?;
-        Ok(self.decide_condition(append)?.or(lost.map(|index| Outcome::LeaseLost { index })))
+        Ok(self.checker().decide_condition(append)?.or(lost.map(|index| Outcome::LeaseLost { index })))
     }
 
     /// As [`SystemState::find_rejection`], but a stub never passes: its member must send the entries.
@@ -202,5 +206,28 @@ impl SystemState {
                 self.keys.record(index, self.log_time);
             }
         }
+    }
+
+    /// Whether an earlier attempt of a keyed append may have been appended and trimmed.
+    pub(crate) fn is_key_expired(&self, append: &Append) -> bool {
+        append.key_origins().any(|index| self.keys.may_be_trimmed(index))
+    }
+
+    /// Whether a key that was made at this index may have been used and trimmed.
+    pub(crate) fn may_have_forgotten_key(&self, minted_at: Index) -> bool {
+        self.keys.may_be_trimmed(minted_at)
+    }
+
+    /// The first job that the append cannot acknowledge, because its receipt is not valid or its entry is deleted.
+    pub(crate) fn find_lost_job(&self, append: &Append) -> Result<Option<Index>, Undecided> {
+        let Some(ack) = append.ack() else { return Ok(None) };
+        let (lost, last_deletion) = (self.queues.find_lost(ack), self.history.deletions.last);
+        // The follow-up of a deletion invalidates the receipts of its jobs.
+        let is_followed = self.history.removals.followed.through >= last_deletion;
+        if lost.is_some() || is_followed || ack.receipts.iter().all(|job| job.index > last_deletion) {
+            return Ok(lost);
+        }
+        inject!(DeletedJobAcknowledged, return Ok(None));
+        self.checker().find_deleted_job(append)
     }
 }

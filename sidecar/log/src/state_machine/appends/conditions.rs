@@ -7,15 +7,39 @@
 use super::command::Append;
 use super::preconditions::CheckedCondition;
 use crate::features::sessions::Outcome;
+use crate::life_cycle::history::History;
 use crate::model::conditions::{Condition, IndexCheck, StateCheck};
-use crate::model::conflicts::Undecided;
+use crate::model::conflicts::ConflictWindow;
+use crate::model::errors::Undecided;
 use crate::model::query::TermQuery;
-use crate::model::terms::TermHash;
+use crate::model::terms::{TermHash, TermHasher};
 use crate::state_machine::SystemState;
 use crate::types::Index;
 use alloc::vec::Vec;
 
+/// All that the decision on a condition or a key depends on.
+pub(crate) struct ConditionChecker<'a> {
+    conflicts: &'a ConflictWindow,
+    history: &'a History,
+    hasher: TermHasher,
+    last_index: Index,
+    /// The index of the snapshot point at which the slots begin. Only a mutant reads it.
+    trimmed_through: Index,
+}
+
 impl SystemState {
+    pub(crate) fn checker(&self) -> ConditionChecker<'_> {
+        ConditionChecker {
+            conflicts: &self.conflicts,
+            history: self.history(),
+            hasher: self.hasher,
+            last_index: self.last_index,
+            trimmed_through: self.trimming().base.index,
+        }
+    }
+}
+
+impl ConditionChecker<'_> {
     /// Fails unless it is certain that no retained entry has the append's indexed key.
     pub(crate) fn check_key_unused(&self, append: &Append) -> Result<(), Undecided> {
         let Some(record) = append.indexed_key() else { return Ok(()) };
@@ -24,23 +48,13 @@ impl SystemState {
         if search.contains(self.hasher.key(record.key))? { Err(Undecided) } else { Ok(()) }
     }
 
-    /// Whether an earlier attempt of a keyed append may have been appended and trimmed.
-    pub(crate) fn is_key_expired(&self, append: &Append) -> bool {
-        append.key_origins().any(|index| self.keys.may_be_trimmed(index))
-    }
-
-    /// Whether a key that was made at this index may have been used and trimmed.
-    pub(crate) fn may_have_forgotten_key(&self, minted_at: Index) -> bool {
-        self.keys.may_be_trimmed(minted_at)
-    }
-
     /// The index up to which a check covers the retained entries.
     fn searched_through(&self, check: IndexCheck) -> Result<Index, Undecided> {
         let manifest = &self.history.manifest;
         let is_plausible =
             check.change_count <= self.history.change_count() && check.through <= self.last_index;
         let empty_through = manifest.empty_through();
-        inject!(CheckStartsAtTrimPoint, empty_through = self.trimming.base.index);
+        inject!(CheckStartsAtTrimPoint, empty_through = self.trimmed_through);
         if is_plausible { Ok(check.through.max(empty_through)) } else { Err(Undecided) }
     }
 
@@ -59,7 +73,10 @@ impl SystemState {
     }
 
     /// Whether a load could now give another state for the condition's version than the one that the client remembers, or fail.
-    fn is_remembered_state_outdated(&self, checked: CheckedCondition<'_>) -> Result<bool, Undecided> {
+    pub(crate) fn is_remembered_state_outdated(
+        &self,
+        checked: CheckedCondition<'_>,
+    ) -> Result<bool, Undecided> {
         let condition = checked.condition;
         if condition.state_token == 0 {
             return Ok(false);
@@ -67,7 +84,7 @@ impl SystemState {
         if !self.history.is_token_current(condition.state_token) {
             return Ok(true);
         }
-        if !StateCheck::is_needed(&self.history, condition) {
+        if !StateCheck::is_needed(self.history, condition) {
             return Ok(false);
         }
         let check =
@@ -80,13 +97,6 @@ impl SystemState {
                 .find(&TermQuery::any_of(check.tombstones.iter().copied()))?
                 .is_some();
         if is_stale { Err(Undecided) } else { Ok(check.is_changed) }
-    }
-
-    /// Whether the cached state of this append is still that of its version; `None` if the member must search the stream.
-    pub fn is_remembered_state_current(&self, append: &Append) -> Option<bool> {
-        self.is_remembered_state_outdated(append.checked_conditions().next()?)
-            .ok()
-            .map(|is_outdated| !is_outdated)
     }
 
     fn decide_one_condition(&self, checked: CheckedCondition<'_>) -> Result<Option<Outcome>, Undecided> {
@@ -262,20 +272,7 @@ impl SystemState {
         if may_be_deleted { Err(Undecided) } else { Ok(()) }
     }
 
-    /// The first job that the append cannot acknowledge, because its receipt is not valid or its entry is deleted.
-    pub(crate) fn find_lost_job(&self, append: &Append) -> Result<Option<Index>, Undecided> {
-        let Some(ack) = append.ack() else { return Ok(None) };
-        let (lost, last_deletion) = (self.queues.find_lost(ack), self.history.deletions.last);
-        // The follow-up of a deletion invalidates the receipts of its jobs.
-        let is_followed = self.history.removals.followed.through >= last_deletion;
-        if lost.is_some() || is_followed || ack.receipts.iter().all(|job| job.index > last_deletion) {
-            return Ok(lost);
-        }
-        inject!(DeletedJobAcknowledged, return Ok(None));
-        self.find_deleted_job(append)
-    }
-
-    fn find_deleted_job(&self, append: &Append) -> Result<Option<Index>, Undecided> {
+    pub(crate) fn find_deleted_job(&self, append: &Append) -> Result<Option<Index>, Undecided> {
         let jobs = append
             .preconditions
             .as_ref()
@@ -292,41 +289,8 @@ impl SystemState {
         if is_stale { Err(Undecided) } else { Ok(jobs.deleted) }
     }
 
-    /// Extends the append's check to the end of the log, if the conflict window allows it. Returns false if the tag index
-    /// must be searched.
-    pub fn refresh_check(&self, append: &mut Append) -> bool {
-        if !append.needs_check() {
-            return true;
-        }
-        if self.find_lost_job(append).is_err() {
-            return false;
-        }
-        // A receipt that is not valid here may be so at a later slot, and the check of its job must not be extended unseen.
-        if self.find_deleted_job(append).is_err()
-            && let Some(preconditions) = &mut append.preconditions
-        {
-            preconditions.jobs = None;
-        }
-        if self.check_key_unused(append).is_err() {
-            return false;
-        }
-        // Also those after a condition that fails here, since that one may hold when the append is applied.
-        let (conflict, further) = {
-            let mut conflicts = append.checked_conditions().map(|checked| self.current_conflict(checked));
-            (conflicts.next().unwrap_or(Ok(None)), conflicts.collect::<Result<Vec<_>, _>>())
-        };
-        let (Ok(conflict), Ok(further)) = (conflict, further) else { return false };
-        append.set_check(IndexCheck {
-            change_count: self.history.change_count(),
-            through: self.last_index,
-            conflict,
-        });
-        append.set_further_conflicts(&further);
-        true
-    }
-
     /// The conflict to record for a condition in a check that reaches the end of the log.
-    fn current_conflict(&self, checked: CheckedCondition<'_>) -> Result<Option<Index>, Undecided> {
+    pub(crate) fn current_conflict(&self, checked: CheckedCondition<'_>) -> Result<Option<Index>, Undecided> {
         let is_truncated = || checked.condition.after < self.missing_match(checked.condition);
         Ok(match self.decide_one_condition(checked)? {
             Some(Outcome::ConditionFailed { conflict }) => Some(conflict),

@@ -1,6 +1,8 @@
 //! What a member looks up in its own log before it proposes an operation.
 
 mod appends;
+mod cached_streams;
+mod claims;
 mod deaths;
 mod deletions;
 mod expiry;

@@ -16,9 +16,8 @@ mod session;
 pub use host::{Host, SilentMembers};
 pub use protocol::{Answer, Failure, Instruction, Method, Report, Spec, State, Status, Step};
 
+use super::needs::{CheckpointList, RemovalRecord};
 use super::{Machine, Machines};
-use crate::features::checkpoints::Checkpoints;
-use crate::life_cycle::history::History;
 use crate::model::checkpoint::Checkpoint;
 use crate::model::terms::TermHasher;
 use crate::types::settings::Settings;
@@ -32,9 +31,9 @@ pub struct View<'a> {
     /// All machines.
     pub machines: &'a Machines,
     /// All checkpoints.
-    pub checkpoints: &'a Checkpoints,
+    pub checkpoints: &'a dyn CheckpointList,
     /// What was removed from the log.
-    pub history: &'a History,
+    pub history: &'a dyn RemovalRecord,
     /// The log's hash function.
     pub hasher: TermHasher,
     /// The last index that can be read.
@@ -62,7 +61,7 @@ impl<'a> View<'a> {
     }
 
     fn listed(&self) -> &'a [Checkpoint] {
-        self.checkpoints.get(self.name)
+        self.checkpoints.listed(self.name)
     }
 
     fn newest(&self) -> Option<Checkpoint> {
@@ -75,6 +74,6 @@ impl<'a> View<'a> {
 
     /// The log accepts no checkpoint before this index.
     fn first_savable(&self) -> Index {
-        self.history.manifest.last_changed.max(self.history.manifest.min_reader_position())
+        self.history.last_changed().max(self.history.min_reader_position())
     }
 }

@@ -5,6 +5,8 @@
 //! skips the matches that it has, and the claim may get no job.
 
 use super::job_index::{Markers, TimerSearch};
+use crate::features::queues::Queues;
+use crate::features::queues::admission::LogEnd;
 use crate::features::queues::command::{Scan, Segment};
 use crate::features::queues::queue::Queue;
 use crate::model::entry::{Entry, JobPosition};
@@ -14,7 +16,6 @@ use crate::model::range::Range;
 use crate::model::terms::{TermHash, TermHasher};
 use crate::model::timers::Timers;
 use crate::model::{due, limits};
-use crate::state_machine::SystemState;
 use crate::types::{Index, Time};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
@@ -43,7 +44,7 @@ pub struct QueueProgress {
     pub free_records: usize,
     /// Number of tracked jobs that a claim can lease now.
     pub available: usize,
-    /// See [`SystemState::due_end`].
+    /// The cursor that has passed all jobs that are due.
     pub end: Cursor,
     /// The log's timers.
     pub timers: Timers,
@@ -70,12 +71,22 @@ pub struct QueueProgress {
     window_start: Index,
 }
 
+/// What a [`QueueProgress`] needs of the log beside its queues.
+pub(crate) struct ClaimContext<'a> {
+    pub(crate) log: LogEnd<'a>,
+    pub(crate) timers: Timers,
+    /// The newest marker that tells of a redacted entry.
+    pub(crate) last_redaction_marker: Index,
+    /// The leader has cancelled the jobs of the deletions up to this index.
+    pub(crate) followed_through: Index,
+}
+
 impl QueueProgress {
-    /// The progress of a queue of this state.
-    pub fn new(queue: &Queue, state: &SystemState) -> QueueProgress {
-        let limit = state.queues().record_limit(queue);
+    /// The progress of `queue`, which is one of `queues` or a preview.
+    pub(crate) fn of(queue: &Queue, queues: &Queues, context: &ClaimContext<'_>) -> QueueProgress {
+        let limit = queues.record_limit(queue);
         let groups = if queue.can_refill(limit) { limits::SCAN_GROUPS } else { 0 };
-        let last_markers = state.queues().all().values().map(|queue| queue.last_marker);
+        let last_markers = queues.all().values().map(|queue| queue.last_marker);
         QueueProgress {
             id: queue.id,
             revision: queue.revision,
@@ -86,17 +97,17 @@ impl QueueProgress {
             scanned: queue.scanned,
             free_records: queue.free_records(limit),
             available: queue.jobs.available(),
-            end: state.due_end(),
-            timers: state.timers(),
-            hasher: state.hasher(),
-            last_system_entry: last_markers.fold(state.history().removals.last_redaction_marker, Index::max),
-            deletions_through: state.history().removals.followed.through.max(queue.filter.earlier_deletions),
+            end: context.log.end,
+            timers: context.timers,
+            hasher: context.log.hasher,
+            last_system_entry: last_markers.fold(context.last_redaction_marker, Index::max),
+            deletions_through: context.followed_through.max(queue.filter.earlier_deletions),
             markers: Markers { queue: queue.id, last: queue.last_marker },
             free_leases: queue.free_leases(),
             expedited: queue.expedited_offers(limit),
             idle_groups: queue.jobs.idle_groups(queue.last_refilled).take(groups).collect(),
             backlogs: queue.jobs.backlogs().len(),
-            window_start: state.conflicts().start(),
+            window_start: context.log.conflicts.start(),
         }
     }
 

@@ -17,6 +17,7 @@
 //! ```
 
 mod keys;
+mod refresh;
 mod search;
 
 pub use keys::KeyUse;
@@ -28,7 +29,8 @@ use crate::model::errors::CommandError;
 use crate::state_machine::SystemState;
 use crate::state_machine::appends::{Append, Preconditions, Stub};
 use crate::state_machine::command::Operation;
-use crate::state_machine::outcome::{ApplyError, Reply};
+use crate::state_machine::errors::ApplyError;
+use crate::state_machine::outcome::Reply;
 use crate::types::{Index, RequestId, SessionId};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};

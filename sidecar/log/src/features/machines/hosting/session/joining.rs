@@ -123,7 +123,7 @@ impl Session {
         let survey = scan.survey.as_mut()?;
         // In a log without tags there are no categories to find, and one match shows that the machine is not idle.
         let has_nothing_to_find =
-            !view.history.removals.has_streams && survey.last_match > Index(0) && end <= view.last_index;
+            !view.history.has_streams() && survey.last_match > Index(0) && end <= view.last_index;
         if (query.matches_all() || has_nothing_to_find) && scan.searched < end {
             (survey.last_match, scan.searched) = (end, end);
         }

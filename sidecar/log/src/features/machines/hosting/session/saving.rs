@@ -145,8 +145,7 @@ impl Session {
 
     /// Whether a purge waits for a checkpoint that this replica could save now.
     fn delays_purge(&self, newest: Checkpoint, view: &View<'_>) -> bool {
-        let target =
-            view.history.deletions.purge.map(|purge| purge.target).filter(|_| view.machine().is_some());
+        let target = view.history.purge_target().filter(|_| view.machine().is_some());
         target.is_some_and(|target| view.valid_through(newest.index) < target && target <= self.searched)
     }
 

@@ -109,7 +109,8 @@ impl Session {
             && self.spec.may_save
             && applied > registration.index
             && !machine.roster().has_followed(pod);
-        let may_have_deletion = view.history.deletions.last > registration.index || applied > view.last_index;
+        let may_have_deletion =
+            view.history.last_deletion() > registration.index || applied > view.last_index;
         let may_differ = (registration.has_changed || may_have_deletion) && !machine.input().is_whole_log();
         machine.roster().is_tainted(pod) || may_be_from_subscription && may_differ
     }
