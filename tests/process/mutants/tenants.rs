@@ -55,8 +55,8 @@ pub(super) const MUTANTS: &[Mutant] = &[
     Mutant {
         name: "retention-counts-all-requests",
         file: "log/src/life_cycle/default_retention.rs",
-        original: "self.overhead.discount(point, self.end_point())",
-        patched: "if ACTIVE { self.end_point() } else { ORIGINAL }",
+        original: "self.overhead.discount(point, log.end_point())",
+        patched: "if ACTIVE { log.end_point() } else { ORIGINAL }",
         killed_by: "bounds::requests_without_entries_are_trimmed",
     },
     Mutant {

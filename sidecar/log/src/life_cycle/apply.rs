@@ -1,29 +1,44 @@
-//! Applies the operations on history, and the changes of the manifest that need no task: trims and abandoned files.
+//! The dispatch of the operations on history, and what follows every change of the life cycle.
 
+use super::LifeCycle;
 use super::command::HistoryOperation;
-use crate::state_machine::{ApplyError, SystemState};
+use super::holds::Holds;
+use super::log_view::LogView;
+use super::side_effects::{SideEffect, SideEffects};
+use crate::model::errors::CommandError;
 use crate::types::Index;
 use alloc::sync::Arc;
 use core::time::Duration;
 
-impl SystemState {
-    pub(crate) fn change_history(&mut self, operation: HistoryOperation) -> Result<(), ApplyError> {
+impl LifeCycle {
+    /// Applies an operation. Only a policy can be rejected.
+    pub(crate) fn change_history(
+        &mut self,
+        operation: HistoryOperation,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+        effects: &mut SideEffects,
+    ) -> Result<(), CommandError> {
         match operation {
-            HistoryOperation::SetPolicy(policy) => self.set_policy(policy)?,
-            HistoryOperation::Purge => self.start_purge(Duration::ZERO),
-            HistoryOperation::Begin(work) => self.begin_task(work),
-            HistoryOperation::Report(report) => self.record_report(*report),
+            HistoryOperation::SetPolicy(policy) => self.set_policy(policy, log)?,
+            HistoryOperation::Purge => self.start_purge(Duration::ZERO, log),
+            HistoryOperation::Begin(work) => self.begin_task(work, log, holds),
+            HistoryOperation::Report(report) => self.record_report(*report, log, holds, effects),
             HistoryOperation::Progress(member, mut progress) => {
                 // A commit may have raised it since the member read its state.
                 progress.version = progress.version.max(self.history.progress_of(member).version);
                 self.history.progress.insert(member, progress);
             }
-            HistoryOperation::SetEpochTime(time) => self.set_epoch_time(time),
-            HistoryOperation::Restored(record) => self.record_restore(&record),
-            HistoryOperation::Inventory(inventory) => {
-                self.copies.record_inventory(inventory, self.history.deletions.trimmed, self.log_time)
+            HistoryOperation::SetEpochTime(time) => {
+                self.copies.set_epoch_time(time, log.applied, log.recoveries)
             }
-            HistoryOperation::ForgetCopy(name) => self.forget_copy(&name),
+            HistoryOperation::Restored(record) => self.copies.record_restore(&record, log.configurations),
+            HistoryOperation::Inventory(inventory) => {
+                self.copies.record_inventory(inventory, self.history.deletions.trimmed, log.log_time)
+            }
+            HistoryOperation::ForgetCopy(name) => {
+                self.copies.forget_copy(&name, self.archive.is_some(), log.configurations)
+            }
             HistoryOperation::Archived { destination, version } => {
                 if self.is_current_archive(destination) {
                     self.history.archived = self.history.archived.max(version);
@@ -34,38 +49,54 @@ impl SystemState {
                     self.history.deletions.archive_purged = through;
                 }
             }
-            HistoryOperation::Abandon(range) => self.abandon(range),
-            HistoryOperation::AcceptLoss(loss) => self.accept_loss(&loss),
-            HistoryOperation::FollowUp(step) => self.follow_up(&step, &[])?,
+            HistoryOperation::Abandon(range) => self.abandon(range, log, holds, effects),
+            HistoryOperation::AcceptLoss(loss) => self.accept_loss(&loss, log),
+            // A step can concern queues too, so the state machine has taken it before this call.
+            HistoryOperation::FollowUp(_) => {}
             HistoryOperation::SetTiering { is_enabled, local_bytes } => {
                 self.set_tiering(is_enabled, local_bytes)
             }
-            HistoryOperation::Checked(check) => self.record_check(check),
+            HistoryOperation::Checked(check) => self.record_check(check, log),
             HistoryOperation::ResetTiering => {
                 self.set_tiering(false, None);
                 self.history.forget_remote_copies();
             }
         }
-        self.finish_recall();
-        let members = &self.configurations.latest().members;
+        self.finish_recall(log);
+        let members = &log.configuration().members;
         self.history.progress.retain(|member, _| members.contains_key(member));
-        self.advance_history();
+        self.advance_history(log, holds, effects);
         Ok(())
     }
 
+    /// Whether [`LifeCycle::advance_history`] may have anything to do. In most logs it has not, and a batch can skip it.
+    pub(crate) fn may_advance(&self) -> bool {
+        !self.history.rules.former.is_empty() || self.history.deletions.last > Index(0)
+    }
+
     /// Ends grace periods, and advances the purge.
-    pub(crate) fn advance_history(&mut self) {
-        if self.history.rules.lapsed(self.log_time) > 0 {
-            Arc::make_mut(&mut self.history.rules).end_grace(self.log_time);
-            self.follow_rules();
+    pub(crate) fn advance_history(
+        &mut self,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+        effects: &mut SideEffects,
+    ) {
+        if self.history.rules.lapsed(log.log_time) > 0 {
+            Arc::make_mut(&mut self.history.rules).end_grace(log.log_time);
+            self.follow_rules(log);
         }
         if self.history.deletions.last > Index(0) {
-            self.advance_purge();
+            self.advance_purge(log, holds, effects);
         }
     }
 
     /// Records that entries were removed or changed, of which `last_changed` is the last; 0 for none.
-    pub(crate) fn note_removal(&mut self, last_changed: Index, last_expired_by_default: Index) {
+    pub(crate) fn note_removal(
+        &mut self,
+        last_changed: Index,
+        last_expired_by_default: Index,
+        effects: &mut SideEffects,
+    ) {
         if last_changed == Index(0) {
             return;
         }
@@ -79,6 +110,11 @@ impl SystemState {
         // No condition may fail because of an entry that is gone. So searches in flight become out of date, and the conflict
         // window forgets these entries.
         manifest.change_count = manifest.change_count.wrapping_add(1);
-        self.conflicts.evict_through(last_changed);
+        effects.push(SideEffect::TermsRemoved { through: last_changed });
+    }
+
+    /// Forgets what is known of the members and the archive of a former cluster id.
+    pub(crate) fn recover(&mut self) {
+        self.history.recover();
     }
 }

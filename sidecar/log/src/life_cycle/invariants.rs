@@ -1,20 +1,30 @@
-//! The invariants of history's part of the replicated state.
+//! The invariants of the life cycle.
 
+use super::LifeCycle;
 use super::deletion::MAX_BOUNDARIES;
+use super::log_view::LogView;
 use crate::model::limits;
 use crate::model::violation::{Violation, ensure, ensure_le};
-use crate::state_machine::SystemState;
 use alloc::collections::BTreeSet;
 
-impl SystemState {
-    pub(crate) fn check_history_invariants(&self) -> Result<(), Violation> {
+impl LifeCycle {
+    pub(crate) fn check_invariants(&self, log: &LogView<'_>) -> Result<(), Violation> {
+        let end = log.end_point();
+        self.trimming.check_invariants(&end)?;
+        self.timeline.check_invariants(&end)?;
+        self.overhead.check_invariants(&end)?;
+        self.hold_limits.check_invariants(log.log_time)?;
+        self.check_history_invariants(log)
+    }
+
+    fn check_history_invariants(&self, log: &LogView<'_>) -> Result<(), Violation> {
         const PART: &str = "history";
         let history = &self.history;
         let (manifest, sealed) = (&history.manifest, &history.sealed_point);
         manifest.check_invariants()?;
-        history.rules.check_invariants(self.log_time)?;
-        history.removals.floors.check_invariants(self.last_index)?;
-        self.ages.check_invariants(self.last_index, self.log_time)?;
+        history.rules.check_invariants(log.log_time)?;
+        history.removals.floors.check_invariants(log.last_index)?;
+        self.ages.check_invariants(log.last_index, log.log_time)?;
         ensure_le!(PART, history.removals.followed.through, history.deletions.last);
         ensure_le!(
             PART,
@@ -38,7 +48,7 @@ impl SystemState {
         );
 
         self.check_task_invariants()?;
-        self.check_deletion_invariants()
+        self.check_deletion_invariants(log)
     }
 
     fn check_task_invariants(&self) -> Result<(), Violation> {
@@ -60,18 +70,18 @@ impl SystemState {
         Ok(())
     }
 
-    fn check_deletion_invariants(&self) -> Result<(), Violation> {
+    fn check_deletion_invariants(&self, log: &LogView<'_>) -> Result<(), Violation> {
         const PART: &str = "deletions";
         let (deletions, manifest) = (&self.history.deletions, &self.history.manifest);
         // A deletion passes the stages in order.
         ensure_le!(PART, deletions.trimmed, manifest.purged_through);
         ensure_le!(PART, manifest.purged_through, deletions.last);
         ensure_le!(PART, deletions.last, deletions.last_tombstone);
-        ensure_le!(PART, deletions.last_tombstone, self.last_index);
-        ensure_le!(PART, deletions.swept_at, self.applied);
+        ensure_le!(PART, deletions.last_tombstone, log.last_index);
+        ensure_le!(PART, deletions.swept_at, log.applied);
         ensure_le!(PART, deletions.pending, limits::TOMBSTONES);
-        ensure_le!(PART, deletions.waiting_since, Some(self.log_time));
-        ensure_le!(PART, deletions.clearing_since, Some(self.log_time));
+        ensure_le!(PART, deletions.waiting_since, Some(log.log_time));
+        ensure_le!(PART, deletions.clearing_since, Some(log.log_time));
 
         let (mut taken_through, mut in_purge) = (manifest.purged_through, 0);
         if let Some(purge) = deletions.purge {
@@ -79,7 +89,7 @@ impl SystemState {
             ensure!(PART, is_unfinished, "{purge:?} has reached its target, but has not ended");
             ensure_le!(PART, purge.target, deletions.last);
             ensure_le!(PART, purge.count, deletions.pending);
-            ensure_le!(PART, purge.since, self.log_time);
+            ensure_le!(PART, purge.since, log.log_time);
             (taken_through, in_purge) = (purge.target, purge.count);
         }
         // A deletion that no purge has taken needs a deadline, or its bytes would stay forever.
@@ -99,7 +109,7 @@ impl SystemState {
             let is_ordered = (previous.0.next()..deletions.last).contains(&boundary.last)
                 && (previous.1 + 1..deletions.pending).contains(&boundary.pending);
             ensure!(PART, is_ordered, "{boundary:?} is not among the waiting ones of {deletions:?}");
-            ensure_le!(PART, boundary.next_since, self.log_time);
+            ensure_le!(PART, boundary.next_since, log.log_time);
             previous = (boundary.last, boundary.pending);
         }
         self.deletion_shares.check_invariants(deletions.pending, in_purge, boundaries.len())

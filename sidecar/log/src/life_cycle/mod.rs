@@ -9,11 +9,15 @@ mod follow_up;
 mod growth;
 pub(crate) mod history;
 mod holds;
+mod import;
 mod invariants;
+mod log_view;
 mod losses;
+mod parts;
 mod policy;
 mod purge;
 pub(crate) mod retention;
+mod side_effects;
 mod snapshot_points;
 mod tasks;
 mod tiering;
@@ -21,9 +25,40 @@ mod trimming;
 
 pub use command::{AcceptedLoss, HistoryOperation, RemoteCheck, Report, Work};
 pub use expiry::ExpiryScan;
-pub(crate) use follow_up::advance;
+pub(crate) use follow_up::StepError;
 pub use holds::{ArchiveHold, ArchiveOperation, HoldLimits};
+pub(crate) use holds::{Holds, JobHolder, ReaderHold};
+pub(crate) use log_view::LogView;
+pub(crate) use parts::LifeCycleParts;
 pub use purge::{PurgeDelay, PurgeStatus};
+pub(crate) use side_effects::{SideEffect, SideEffects};
 pub(crate) use snapshot_points::POINTS_PER_MAX_AGE;
 pub use tasks::{Local, Step, Worker};
 pub use trimming::Trimming;
+
+use deletion::{Copies, DeletionShares};
+use history::History;
+use retention::{Ages, Overhead, Timeline};
+
+/// The replicated state of history, retention and deletion.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LifeCycle {
+    /// The files with the sealed entries, the rules for their retention, and the progress of deletions.
+    history: History,
+    /// Where the slots begin, and the snapshot points to which they may be trimmed.
+    trimming: Trimming,
+    /// The ages of entries, by snapshot points.
+    timeline: Timeline,
+    /// The ages of entries, precise enough for a TTL.
+    ages: Ages,
+    /// What the default retention does not count.
+    overhead: Overhead,
+    /// Each grant's part of the pending deletions.
+    deletion_shares: DeletionShares,
+    /// How long grants may hold back retention.
+    hold_limits: HoldLimits,
+    /// How far the archive is; `None` if trims wait for none.
+    archive: Option<ArchiveHold>,
+    /// The copies of the log that a purge does not clear.
+    copies: Copies,
+}

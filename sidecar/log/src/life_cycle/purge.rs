@@ -8,12 +8,15 @@
 //! | the log is trimmed past the sweep | `deletions.trimmed` | the slots and snapshots too |
 //! | each member clears its volume | `progress.cleared_through` | that member's whole volume |
 
+use super::LifeCycle;
 use super::deletion::{Boundary, Cohorts, change_list, push_bounded};
 use super::history::Purge;
+use super::holds::Holds;
+use super::log_view::LogView;
+use super::side_effects::{SideEffect, SideEffects};
 use crate::model::arithmetic::{Minus, log_time_after};
 use crate::model::limits;
 use crate::model::range::Range;
-use crate::state_machine::SystemState;
 use crate::types::settings::Settings;
 use crate::types::{Index, MemberId};
 use alloc::string::String;
@@ -55,37 +58,37 @@ pub struct PurgeStatus {
     pub delays: Vec<PurgeDelay>,
 }
 
-impl SystemState {
+impl LifeCycle {
     /// The deletions that wait for a purge, if any do.
-    fn cohorts(&self) -> Option<Cohorts<'_>> {
+    fn cohorts(&self, log: &LogView<'_>) -> Option<Cohorts<'_>> {
         Some(Cohorts {
             since: self.history.deletions.waiting_since?,
             boundaries: self.history.purge_boundaries(),
             last: self.history.deletions.last,
-            now: self.log_time,
+            now: log.log_time,
             purge_within: self.history.rules.policy.purge_within,
         })
     }
 
     /// Below its format level all waiting deletions are one cohort, so that a purge takes them all.
-    pub(crate) fn close_cohort_if_due(&mut self) {
-        if self.settings.format_level < Settings::PARTIAL_PURGE_LEVEL
-            || !self.cohorts().is_some_and(|cohorts| cohorts.is_newest_closed())
+    pub(crate) fn close_cohort_if_due(&mut self, log: &LogView<'_>) {
+        if log.settings.format_level < Settings::PARTIAL_PURGE_LEVEL
+            || !self.cohorts(log).is_some_and(|cohorts| cohorts.is_newest_closed())
         {
             return;
         }
         let deletions = &self.history.deletions;
         let boundary =
-            Boundary { last: deletions.last, pending: deletions.pending, next_since: self.log_time };
+            Boundary { last: deletions.last, pending: deletions.pending, next_since: log.log_time };
         change_list(&mut self.history.purge_boundaries, |boundaries| push_bounded(boundaries, boundary));
         self.deletion_shares.add_boundary();
     }
 
     /// Starts a purge of all deletions so far, which may begin its sweep after `delay`. A purge in progress starts over if there
     /// are newer deletions, because the files that it has passed may have their entries.
-    pub(crate) fn start_purge(&mut self, delay: Duration) {
+    pub(crate) fn start_purge(&mut self, delay: Duration, log: &LogView<'_>) {
         let deletions = &mut self.history.deletions;
-        let not_before = log_time_after(self.log_time, delay);
+        let not_before = log_time_after(log.log_time, delay);
         if let Some(since) = deletions.waiting_since.take() {
             let since = deletions.purge.map_or(since, |unfinished| unfinished.since);
             self.deletion_shares.start_purge();
@@ -104,27 +107,28 @@ impl SystemState {
     }
 
     /// Starts a purge that spares the deletions which readers may not have seen yet. No purge is in progress.
-    fn start_automatic_purge(&mut self) {
+    fn start_automatic_purge(&mut self, log: &LogView<'_>, holds: &impl Holds) {
         // Subscribers and conditions in flight must get to see the newest tombstones.
-        let delay = self.settings.deduplication_window.min(self.history.rules.policy.purge_within / 32);
-        let Some((end, since)) = self.end_of_automatic_purge().zip(self.history.deletions.waiting_since)
+        let delay = log.settings.deduplication_window.min(self.history.rules.policy.purge_within / 32);
+        let Some((end, since)) =
+            self.end_of_automatic_purge(log, holds).zip(self.history.deletions.waiting_since)
         else {
-            return self.start_purge(delay);
+            return self.start_purge(delay, log);
         };
         let boundaries = self.history.purge_boundaries();
         let (Boundary { last, pending, next_since }, later) = (boundaries[end], boundaries.len() - 1 - end);
         change_list(&mut self.history.purge_boundaries, |boundaries| _ = boundaries.drain(..=end));
         self.deletion_shares.start_purge_at(later);
-        let not_before = log_time_after(self.log_time, delay);
+        let not_before = log_time_after(log.log_time, delay);
         let deletions = &mut self.history.deletions;
         deletions.waiting_since = Some(next_since);
         deletions.purge = Some(Purge { target: last, cursor: Index(0), not_before, count: pending, since });
     }
 
     /// The position of the boundary at which that purge ends; `None` if it takes all deletions.
-    fn end_of_automatic_purge(&self) -> Option<usize> {
-        let consumers = self.consumers.holds().map(|(_, owner, position)| self.reader_limit(owner, position));
-        let earliest = self.cohorts()?.end_of_purge(consumers.fold(self.last_index, Index::min))?;
+    fn end_of_automatic_purge(&self, log: &LogView<'_>, holds: &impl Holds) -> Option<usize> {
+        let consumers = holds.consumers().map(|consumer| self.reader_limit(consumer, log));
+        let earliest = self.cohorts(log)?.end_of_purge(consumers.fold(log.last_index, Index::min))?;
         // Deletions are rejected once the table or a share is full. So the purge must free half of whichever is nearly full.
         let (boundaries, pending) = (self.history.purge_boundaries(), self.history.deletions.pending);
         (earliest..boundaries.len()).find(|end| {
@@ -138,16 +142,16 @@ impl SystemState {
     }
 
     /// The log time until the next purge starts by itself. An eighth of the deadline is left for the work.
-    pub(crate) fn time_to_purge(&self) -> Option<Duration> {
-        let waited = self.log_time.minus(self.history.deletions.waiting_since?);
+    pub(crate) fn time_to_purge(&self, log: &LogView<'_>) -> Option<Duration> {
+        let waited = log.log_time.minus(self.history.deletions.waiting_since?);
         Some((self.history.rules.policy.purge_within / 8 * 7).saturating_sub(waited))
     }
 
     /// The purge in progress, if its delay is over and nothing holds it.
-    pub(crate) fn ready_purge(&self) -> Option<Purge> {
+    pub(crate) fn ready_purge(&self, log: &LogView<'_>, holds: &impl Holds) -> Option<Purge> {
         let purge = self.history.deletions.purge?;
-        let is_held = purge.target > self.purge_hold() || self.awaits_follow_up(&purge);
-        (purge.not_before <= self.log_time && !is_held).then_some(purge)
+        let is_held = purge.target > self.purge_hold(log, holds) || self.awaits_follow_up(&purge);
+        (purge.not_before <= log.log_time && !is_held).then_some(purge)
     }
 
     /// A purge removes the postings by which the leader finds the jobs and the other streams of a deleted one.
@@ -157,46 +161,46 @@ impl SystemState {
     }
 
     /// Moves deletions on through the stages of their purge, as far as that needs no task.
-    pub(crate) fn advance_purge(&mut self) {
-        if self.is_purge_due() {
-            self.start_automatic_purge();
+    pub(crate) fn advance_purge(&mut self, log: &LogView<'_>, holds: &impl Holds, effects: &mut SideEffects) {
+        if self.is_purge_due(log) {
+            self.start_automatic_purge(log, holds);
         }
         if let Some(purge) = self.history.deletions.purge {
-            self.extend_idle_checkpoints(purge.target);
+            effects.push(SideEffect::CheckpointsNeeded { through: purge.target });
         }
         let purged_before = self.history.manifest.purged_through;
-        self.advance_sweep();
+        self.advance_sweep(log);
 
         let purged_through = self.history.manifest.purged_through;
         if purged_through > purged_before {
-            self.remove_erased_checkpoints(purged_through);
+            effects.push(SideEffect::Purged { through: purged_through });
         }
         let is_trimmed_past_sweep = self.trimming.base.slot >= self.history.deletions.swept_at;
         inject!(PurgeSkipsSlots, is_trimmed_past_sweep = true);
         if is_trimmed_past_sweep {
             self.history.deletions.trimmed = purged_through;
         }
-        if self.history.deletions.clearing_since.is_some() && self.cleared_through() >= purged_through {
+        if self.history.deletions.clearing_since.is_some() && self.cleared_through(log) >= purged_through {
             self.history.deletions.clearing_since = None;
         }
     }
 
     /// A purge may rewrite every file, so it collects deletions for as long as the deadline and the table of tombstones allow.
-    fn is_purge_due(&self) -> bool {
+    fn is_purge_due(&self, log: &LogView<'_>) -> bool {
         let deletions = &self.history.deletions;
         // Each sweep moves the slot that the trim must reach, so a series of them could keep the first from finishing.
         let awaits_trim = deletions.trimmed != self.history.manifest.purged_through;
         if deletions.purge.is_some() || awaits_trim {
             return false;
         }
-        let is_deadline_near = self.time_to_purge() == Some(Duration::ZERO);
+        let is_deadline_near = self.time_to_purge(log) == Some(Duration::ZERO);
         is_deadline_near
             || self.is_table_nearly_full()
             || self.deletion_shares.is_any_nearly_used(deletions.pending)
     }
 
     /// Moves the sweep over sealed ranges that have no file, and ends it at its target.
-    fn advance_sweep(&mut self) {
+    fn advance_sweep(&mut self, log: &LogView<'_>) {
         let manifest = &mut self.history.manifest;
         let deletions = &mut self.history.deletions;
         let Some(purge) = &mut deletions.purge else { return };
@@ -214,49 +218,49 @@ impl SystemState {
         }
         deletions.clearing_since.get_or_insert(purge.since);
         // The slot that is being applied.
-        deletions.swept_at = self.applied.next();
+        deletions.swept_at = log.applied.next();
         deletions.purge = None;
         self.deletion_shares.finish_purge();
     }
 
     /// No member's volume has what was deleted up to this index.
-    fn cleared_through(&self) -> Index {
-        let members = self.configurations.latest().members.keys();
+    fn cleared_through(&self, log: &LogView<'_>) -> Index {
+        let members = log.configuration().members.keys();
         members
             .map(|member| self.history.progress_of(*member).cleared_through)
             .fold(self.history.deletions.trimmed, Index::min)
     }
 
     /// How far deletions are purged, and what delays the rest.
-    pub fn purge_status(&self) -> PurgeStatus {
+    pub(crate) fn purge_status(&self, log: &LogView<'_>, holds: &impl Holds) -> PurgeStatus {
         let deletions = &self.history.deletions;
         PurgeStatus {
-            through: self.cleared_through(),
+            through: self.cleared_through(log),
             archive_through: self.archive.map(|_| deletions.archive_purged),
             last_deletion: deletions.last,
-            age: deletions.oldest().map(|since| self.log_time.minus(since)),
-            delays: self.purge_delays(),
+            age: deletions.oldest().map(|since| log.log_time.minus(since)),
+            delays: self.purge_delays(log, holds),
         }
     }
 
     /// All that deletions wait for, in the order of the stages.
-    fn purge_delays(&self) -> Vec<PurgeDelay> {
+    fn purge_delays(&self, log: &LogView<'_>, holds: &impl Holds) -> Vec<PurgeDelay> {
         let deletions = &self.history.deletions;
         let mut delays = Vec::new();
         let time_to_sweep = match deletions.purge {
-            Some(purge) => purge.not_before.saturating_sub(self.log_time),
-            None => self.time_to_purge().unwrap_or_default(),
+            Some(purge) => purge.not_before.saturating_sub(log.log_time),
+            None => self.time_to_purge(log).unwrap_or_default(),
         };
         if !time_to_sweep.is_zero() {
             delays.push(PurgeDelay::Schedule(time_to_sweep));
         }
         if let Some(purge) = &deletions.purge {
-            self.add_sweep_delays(purge, &mut delays);
+            self.add_sweep_delays(purge, &mut delays, log, holds);
         } else if deletions.trimmed < self.history.manifest.purged_through {
             let awaits_archive = self.awaits_archive(deletions.swept_at);
             delays.push(if awaits_archive { PurgeDelay::Archive } else { PurgeDelay::Trim });
         }
-        for &member in self.configurations.latest().members.keys() {
+        for &member in log.configuration().members.keys() {
             if self.history.progress_of(member).cleared_through < deletions.trimmed {
                 delays.push(PurgeDelay::Member(member));
             }
@@ -264,13 +268,19 @@ impl SystemState {
         delays
     }
 
-    fn add_sweep_delays(&self, purge: &Purge, delays: &mut Vec<PurgeDelay>) {
+    fn add_sweep_delays(
+        &self,
+        purge: &Purge,
+        delays: &mut Vec<PurgeDelay>,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+    ) {
         if self.awaits_follow_up(purge) {
             delays.push(PurgeDelay::FollowUp);
         }
-        for (name, owner, position) in self.checkpoints.holds() {
-            if self.reader_limit(owner, position) < purge.target {
-                delays.push(PurgeDelay::Checkpoint(name.into()));
+        for checkpoint in holds.checkpoints() {
+            if self.reader_limit(checkpoint, log) < purge.target {
+                delays.push(PurgeDelay::Checkpoint(checkpoint.name.into()));
             }
         }
         let unswept = self.history.manifest.files_in(Range { after: purge.cursor, through: purge.target });

@@ -6,14 +6,15 @@
 //!     +--------------------+  tiering is off, and a quorum has recalled every file
 //! ```
 
+use super::LifeCycle;
 use super::command::RemoteCheck;
 use super::history::{HistoryFile, LocalCopy, RemoteCopy};
+use super::log_view::LogView;
 use crate::model::arithmetic::Minus;
-use crate::state_machine::SystemState;
 use crate::types::Index;
 use alloc::sync::Arc;
 
-impl SystemState {
+impl LifeCycle {
     pub(crate) fn set_tiering(&mut self, is_enabled: bool, local_bytes: Option<u64>) {
         let tiering = &mut self.history.tiering;
         // A member's report that it has all required bytes means something else after a switch, so it must report again.
@@ -27,7 +28,7 @@ impl SystemState {
     }
 
     /// Whether a successful read from the archive makes the file verified, so that members may evict it.
-    fn accepts_check(&self, file: &HistoryFile) -> bool {
+    fn accepts_check(&self, file: &HistoryFile, log: &LogView<'_>) -> bool {
         if file.version > self.history.archived {
             return false;
         }
@@ -36,25 +37,29 @@ impl SystemState {
             return true;
         }
         // An append must not wait for object storage to learn whether it is a retry.
-        self.history.tiering.is_enabled && !self.has_recent_keys(file)
+        self.history.tiering.is_enabled && !self.has_recent_keys(file, log)
     }
 
     /// Whether the file may have an idempotency key within the deduplication window.
-    fn has_recent_keys(&self, file: &HistoryFile) -> bool {
+    fn has_recent_keys(&self, file: &HistoryFile, log: &LogView<'_>) -> bool {
         if file.expiry.last_key == Index(0) {
             return false;
         }
         let Some(appended_at) = self.timeline.time_of(file.expiry.last_key) else { return true };
-        self.log_time.minus(appended_at) < self.settings.deduplication_window
+        log.log_time.minus(appended_at) < log.settings.deduplication_window
     }
 
     /// The files that are to be read back from the archive of the trim hold.
-    pub fn unverified_files(&self) -> impl Iterator<Item = &HistoryFile> {
+    pub(crate) fn unverified_files(&self, log: LogView<'_>) -> impl Iterator<Item = &HistoryFile> {
         let files = self.history.manifest.files.iter();
-        files.filter(|file| file.remote != RemoteCopy::Verified && self.accepts_check(file))
+        files.filter(move |file| file.remote != RemoteCopy::Verified && self.accepts_check(file, &log))
     }
 
-    pub(crate) fn record_check(&mut self, RemoteCheck { destination, version, is_intact }: RemoteCheck) {
+    pub(crate) fn record_check(
+        &mut self,
+        RemoteCheck { destination, version, is_intact }: RemoteCheck,
+        log: &LogView<'_>,
+    ) {
         let is_current_archive = self.is_current_archive(destination);
         inject!(CheckOfOtherArchive, is_current_archive = true);
         if !is_current_archive {
@@ -63,7 +68,7 @@ impl SystemState {
         // A rewrite may have replaced the file since.
         let files = &self.history.manifest.files;
         let Some(position) = files.iter().position(|file| file.version == version) else { return };
-        let remote = if is_intact && self.accepts_check(&files[position]) {
+        let remote = if is_intact && self.accepts_check(&files[position], log) {
             RemoteCopy::Verified
         } else if !is_intact && files[position].is_remote() {
             RemoteCopy::Damaged
@@ -75,7 +80,7 @@ impl SystemState {
 
     /// Whether a member may drop the file's data. The state must be from a linearizable read: in an older one, the member
     /// may not yet have reported a recall on which the log relies.
-    pub fn may_evict(&self, file: &HistoryFile) -> bool {
+    pub(crate) fn may_evict(&self, file: &HistoryFile) -> bool {
         let is_enabled = self.history.tiering.is_enabled;
         inject!(EvictedDuringRecall, is_enabled = true);
         if !is_enabled {
@@ -94,7 +99,7 @@ impl SystemState {
     }
 
     /// The file to evict at a member whose volume is fuller by `excess_bytes` than it should be.
-    pub fn next_eviction(
+    pub(crate) fn next_eviction(
         &self,
         excess_bytes: u64,
         copy_of: impl Fn(&HistoryFile) -> LocalCopy,
@@ -116,11 +121,11 @@ impl SystemState {
     }
 
     /// Ends the dependence on the archive, if tiering is off and a quorum has had every byte since.
-    pub(crate) fn finish_recall(&mut self) {
+    pub(crate) fn finish_recall(&mut self, log: &LogView<'_>) {
         let history = &mut self.history;
         let epoch = history.tiering.epoch;
         inject!(RecallNotAwaited, epoch = 0);
-        if history.is_recalling() && history.is_intact_since(epoch, self.configurations.latest()) {
+        if history.is_recalling() && history.is_intact_since(epoch, log.configuration()) {
             history.forget_remote_copies();
         }
     }

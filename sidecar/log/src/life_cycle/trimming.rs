@@ -1,10 +1,13 @@
 //! Trimming: the snapshot points of the log, and the one at which it begins (docs: design/protocol.md, "Snapshots").
 
+use super::LifeCycle;
+use super::holds::Holds;
+use super::log_view::LogView;
 use super::retention::SnapshotPoint;
+use super::side_effects::{SideEffect, SideEffects};
 use crate::model::limits;
 use crate::model::range::Range;
 use crate::model::violation::{Violation, ensure, ensure_le};
-use crate::state_machine::SystemState;
 use crate::types::Slot;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -57,71 +60,85 @@ impl Trimming {
     }
 }
 
-impl SystemState {
+impl LifeCycle {
     /// Whether the state no longer needs the slots up to `point`. The leader must also consider the members' progress.
-    pub fn is_trim_due(&self, point: &SnapshotPoint) -> bool {
+    pub(crate) fn is_trim_due(&self, point: &SnapshotPoint, log: &LogView<'_>, holds: &impl Holds) -> bool {
         let is_sealed = point.slot <= self.history.sealed_point.slot;
-        if !is_sealed && !self.exceeds_retention(point, 1) {
+        if !is_sealed && !self.exceeds_retention(point, 1, log) {
             return false;
         }
-        self.may_trim(point) && !self.awaits_archive(point.slot)
+        self.may_trim(point, log, holds) && !self.awaits_archive(point.slot)
     }
 
     /// Trims only to a snapshot point, and only what may go, whatever the proposer assumed.
-    pub(crate) fn trim(&mut self, through: Slot) -> Option<SnapshotPoint> {
+    pub(crate) fn trim(
+        &mut self,
+        through: Slot,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+        effects: &mut SideEffects,
+    ) -> Option<SnapshotPoint> {
         let awaits_archive = self.awaits_archive(through);
         inject!(HoldOnlyAtProposer, awaits_archive = false);
         if awaits_archive {
             return None;
         }
-        let point = self.trimming.point_at(through).filter(|point| self.may_trim(point))?;
+        let point = self.trimming.point_at(through).filter(|point| self.may_trim(point, log, holds))?;
         self.trimming.trim(point);
-        self.note_trim(point, true);
-        self.queues.discard_trimmed_dead_letters(self.history.manifest.min_reader_position());
+        self.note_trim(point, true, log, holds, effects);
         Some(point)
-    }
-
-    pub(crate) fn force_trim(&mut self, through: Slot) {
-        if let Some(point) = self.trimming.point_at(through) {
-            self.trimming.trim(point);
-            self.note_trim(point, false);
-            self.queues.skip_through(self.history.manifest.min_reader_position());
-        }
     }
 
     /// Whether the slots up to this point can be dropped without losing an entry that a rule, a timer, a reader or a queue needs.
     /// If they have unsealed entries, the caller must know that the default retention has expired them.
-    pub fn may_trim(&self, point: &SnapshotPoint) -> bool {
+    pub(crate) fn may_trim(&self, point: &SnapshotPoint, log: &LogView<'_>, holds: &impl Holds) -> bool {
         if point.index > self.history.manifest.sealed_through {
-            return self.may_trim_unsealed(point);
+            return self.may_trim_unsealed(point, log, holds);
         }
         // After the trim, the files are the only copy of these entries.
         inject!(TrimWithoutHistoryQuorum, return true);
-        self.history.is_stored(self.configurations.latest())
+        self.history.is_stored(log.configuration())
     }
 
     /// A trim past unsealed entries drops them unread, and all files with them. It needs no space for a seal, so it works on a full
     /// disk. But it cannot keep single entries, as rules, streams and timers do.
-    pub(crate) fn may_trim_unsealed(&self, point: &SnapshotPoint) -> bool {
+    pub(crate) fn may_trim_unsealed(
+        &self,
+        point: &SnapshotPoint,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+    ) -> bool {
         let has_rules = !self.history.has_only_default_retention();
         inject!(TrimIgnoresRules, has_rules = false);
-        let has_timers = self.has_unfinished_timers();
+        let has_timers = self.has_unfinished_timers(log, holds);
         inject!(TrimPastTimer, has_timers = false);
         if has_rules || has_timers {
             return false;
         }
-        let is_held = point.index > self.trim_limit();
+        let is_held = point.index > self.trim_limit(log, holds);
         inject!(TrimPastConsumer, is_held = false);
         !is_held && self.are_archived(&self.history.manifest.files)
     }
 
     /// Records that the slots up to `point` are gone, and so are their unsealed entries. Those have either expired, or were lost in
     /// a recovery or restore.
-    pub(crate) fn note_trim(&mut self, point: SnapshotPoint, have_expired: bool) {
+    pub(crate) fn note_trim(
+        &mut self,
+        point: SnapshotPoint,
+        have_expired: bool,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+        effects: &mut SideEffects,
+    ) {
         let has_unsealed_entries = point.index > self.history.manifest.sealed_through;
         if has_unsealed_entries {
             if !have_expired {
-                self.note_loss(Range { after: self.history.manifest.sealed_through, through: point.index });
+                self.note_loss(
+                    Range { after: self.history.manifest.sealed_through, through: point.index },
+                    log,
+                    holds,
+                    effects,
+                );
             }
             // The task in progress may have lost its input.
             self.history.end_task();
@@ -132,14 +149,28 @@ impl SystemState {
                 manifest.files.clear();
                 self.history.note_unread_truncation(point.index);
             }
-            self.note_removal(point.index, point.index);
-            self.keys.drop_through(point.index);
+            self.note_removal(point.index, point.index, effects);
+            effects.push(SideEffect::UnsealedEntriesDropped { through: point.index });
         }
-        self.keys.note_trim(point.index);
+        effects.push(SideEffect::SlotsTrimmed { through: point.index });
         self.history.advance_sealed_point(point);
         // The timeline must keep the points that tell the age of entries in files.
         let empty_through = self.history.manifest.empty_through();
         self.timeline.forget(|old| old.slot <= point.slot && old.index <= empty_through);
-        self.advance_history();
+        self.advance_history(log, holds, effects);
+    }
+
+    /// Trims to a snapshot point whatever holds it back, because its entries are lost. Returns false if there is no such point.
+    pub(crate) fn force_trim(
+        &mut self,
+        through: Slot,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+        effects: &mut SideEffects,
+    ) -> bool {
+        let Some(point) = self.trimming.point_at(through) else { return false };
+        self.trimming.trim(point);
+        self.note_trim(point, false, log, holds, effects);
+        true
     }
 }

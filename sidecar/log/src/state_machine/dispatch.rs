@@ -6,7 +6,6 @@ use super::errors::ApplyError;
 use super::outcome::{Reply, respond};
 use crate::features::demotion::DemotionOperation;
 use crate::features::queues::LogEnd;
-use crate::life_cycle::ArchiveOperation;
 use crate::model::entry::Entry;
 use crate::model::grants::Share;
 use crate::types::settings::Settings;
@@ -38,19 +37,9 @@ impl Operation {
             }
             Operation::Checkpoint(operation) => state.change_checkpoints(operation, share),
             Operation::Machine(operation) => state.change_machine(*operation, share),
-            Operation::Archive(ArchiveOperation::Hold { .. } | ArchiveOperation::Release)
-                if state.history.is_pinned() =>
-            {
-                Ok(Reply::Done)
-            }
             Operation::Archive(operation) => {
-                let former = state.archive;
-                let reply = operation.apply(&mut state.archive);
-                if state.archive.map(|hold| hold.destination) != former.map(|hold| hold.destination) {
-                    state.history.forget_archive();
-                    state.note_archive_change(former);
-                }
-                Ok(reply)
+                state.life_cycle.change_archive(operation);
+                Ok(Reply::Done)
             }
             Operation::History(operation) => {
                 state.change_history(*operation)?;
@@ -67,7 +56,9 @@ impl Operation {
             Operation::Granted(share, operation) => {
                 if !matches!(*operation, Operation::Session(_) | Operation::Lock(_) | Operation::Schedule(_))
                 {
-                    state.restart_hold_behind_others(&share.grant);
+                    state.change_life_cycle(|life_cycle, log, holds, _| {
+                        life_cycle.restart_hold_behind_others(&share.grant, log, holds)
+                    });
                 }
                 operation.apply(state, Some(share), entries)
             }
@@ -83,7 +74,7 @@ impl Operation {
             }
             Operation::Lock(operation) => respond(state.locks.apply(&operation, &state.context(share))),
             Operation::Schedule(operation) => {
-                respond(state.schedules.apply(*operation, &state.context(share), state.due_clock))
+                respond(state.schedules.apply(*operation, &state.context(share), state.clock.reached()))
             }
             Operation::Queue(operation) => {
                 let (end, gone_through) = (state.due_end(), state.jobs_gone_through());
@@ -98,7 +89,9 @@ impl SystemState {
     fn change_settings(&mut self, expected_version: u64, settings: Settings) -> Result<Reply, ApplyError> {
         let retention = self.settings.retention;
         let changed = self.settings.change(expected_version, settings)?;
-        self.note_default_retention(retention);
+        self.change_life_cycle(|life_cycle, log, holds, effects| {
+            life_cycle.note_default_retention(retention, log, holds, effects)
+        });
         self.conflicts.resize(changed.conflict_window);
         Ok(Reply::SettingsChanged(changed))
     }

@@ -9,13 +9,13 @@ use alloc::vec::Vec;
 impl SystemState {
     /// The epoch of a slot in the log as it was after this many recoveries.
     fn epoch(&self, recoveries: u32, slot: Slot) -> Slot {
-        epoch_of(recoveries, self.copies.epoch_offset(recoveries), slot)
+        epoch_of(recoveries, self.copies().epoch_offset(recoveries), slot)
     }
 
     /// The number after which the tokens of locks continue, at the recovery that is being applied.
     pub(crate) fn token_floor(&self) -> u64 {
         // The offset of a restore is its time less its last slot, and the floor must depend on the time alone.
-        let has_offset = self.copies.epoch_offset(self.recoveries) > 0;
+        let has_offset = self.copies().epoch_offset(self.recoveries) > 0;
         self.epoch(self.recoveries, if has_offset { self.applied } else { Slot(0) }).0
     }
 

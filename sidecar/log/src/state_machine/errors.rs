@@ -11,6 +11,7 @@ use crate::features::machines::{MachineError, MachineRejection};
 use crate::features::queues::QueueError;
 use crate::features::schedules::ScheduleError;
 use crate::features::sessions::IdentityRejected;
+use crate::life_cycle::StepError;
 use crate::model::errors::{CommandError, PositionError, Undecided};
 use crate::types::settings::SettingsError;
 use crate::types::{Index, Slot};
@@ -200,6 +201,15 @@ impl From<MachineRejection> for ApplyError {
             MachineRejection::Rule(error) => error.into(),
             MachineRejection::TooMany => ApplyError::TooManyCheckpoints,
             MachineRejection::Undecided => ApplyError::Recheck,
+        }
+    }
+}
+
+impl From<StepError> for ApplyError {
+    fn from(error: StepError) -> ApplyError {
+        match error {
+            StepError::WrongMarker => CommandError::Marker.into(),
+            StepError::Outdated => ApplyError::Recheck,
         }
     }
 }

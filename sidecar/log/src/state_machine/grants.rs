@@ -79,13 +79,12 @@ impl SystemState {
         for (name, queue) in self.queues.all() {
             let holdings = all.entry(queue.owner.clone()).or_default();
             holdings.queues.push(name.clone());
-            holdings.retention_hold = holdings.retention_hold.max(self.sealed_job_hold(queue));
             holdings.queue_rows += queue.used_records();
         }
         for (owner, records) in self.locks.records_by_owner() {
             all.entry(owner.clone()).or_default().lock_rows = *records;
         }
-        for (grant, pending) in self.deletion_shares.pending() {
+        for (grant, pending) in self.deletion_shares().pending() {
             all.entry(Some(grant.clone())).or_default().deletions = pending;
         }
         for (name, schedule) in self.schedules.all() {
@@ -94,9 +93,9 @@ impl SystemState {
         for (name, owner, _) in self.checkpoints.holds() {
             all.entry(owner.clone()).or_default().checkpoints.push(name.into());
         }
-        for (owner, index) in self.holds() {
+        let holds = self.holds();
+        for (owner, duration) in self.life_cycle.hold_durations(&self.log_view(), &holds) {
             let longest = &mut all.entry(owner.clone()).or_default().retention_hold;
-            let duration = self.hold_duration(owner, index.max(self.history.manifest.last_changed));
             *longest = duration.max(*longest);
         }
         all.into_iter().filter_map(|(owner, holdings)| Some((owner?, holdings))).collect()
@@ -104,11 +103,13 @@ impl SystemState {
 
     pub(crate) fn change_grants(&mut self, operation: GrantOperation) -> Reply {
         match operation {
-            GrantOperation::SetHoldLimits(limits) => self.hold_limits.set(limits, self.log_time),
+            GrantOperation::SetHoldLimits(limits) => self.life_cycle.set_hold_limits(limits, self.log_time),
             GrantOperation::Release(grant) => {
                 let holdings = self.holdings().remove(&grant).unwrap_or_default();
                 self.sessions.close_all(&grant);
-                self.release_timers(&grant);
+                if self.clock.release(&grant, self.last_index) {
+                    self.life_cycle.note_released_timers();
+                }
                 self.locks.remove_owner(&Some(grant.clone()));
                 holdings.schedules.iter().for_each(|name| self.schedules.remove(name));
                 holdings.consumers.iter().for_each(|name| self.consumers.remove(name));

@@ -21,8 +21,8 @@ impl SystemState {
         if self.is_demoted() {
             return None;
         }
-        let settings = &self.settings;
-        let has_entries = self.last_index != self.history.manifest.empty_through();
+        let (settings, log) = (&self.settings, self.log_view());
+        let has_entries = self.last_index != self.history().manifest.empty_through();
         let has_recent_keys = self.keys.has_recent(self.log_time, settings.deduplication_window);
         let has_sessions = self.sessions.open_session_count() > 0;
         let next_deadline = self
@@ -30,7 +30,7 @@ impl SystemState {
             .next_due()
             .into_iter()
             .chain(self.locks.next_expiry())
-            .chain(self.next_expiry())
+            .chain(self.life_cycle.next_expiry(&log))
             .min();
         let until_deadline = next_deadline.map(|deadline| deadline.saturating_sub(self.log_time));
         let waits = [
@@ -39,7 +39,7 @@ impl SystemState {
             has_sessions.then_some(settings.limits.session_idle),
             self.consumers.shortest_expiry(),
             self.hold_wait(),
-            self.history_wait(),
+            self.life_cycle.history_wait(&log),
             until_deadline,
         ];
         let shortest = waits.into_iter().flatten().min()?;

@@ -2,8 +2,8 @@
 //! states its own invariants, beside its fields.
 
 use super::SystemState;
+use crate::model::limits;
 use crate::model::violation::{Violation, ensure, ensure_le};
-use crate::model::{due, limits};
 use core::time::Duration;
 
 impl SystemState {
@@ -14,13 +14,9 @@ impl SystemState {
     /// # Errors
     /// The first invariant that does not hold.
     pub fn check_invariants(&self) -> Result<(), Violation> {
-        let end = self.end_point();
         self.configurations.check_invariants(self.applied)?;
         self.leaders.check_invariants(self.applied)?;
         self.chain.check_invariants(self.applied)?;
-        self.trimming.check_invariants(&end)?;
-        self.timeline.check_invariants(&end)?;
-        self.overhead.check_invariants(&end)?;
         self.sessions.check_invariants(self.last_index, self.log_time)?;
         self.conflicts.check_invariants(self.last_index, self.settings.conflict_window)?;
         self.keys.check_invariants(self.last_index, self.log_time)?;
@@ -30,10 +26,9 @@ impl SystemState {
         self.queues.check_invariants(self.due_end())?;
         self.locks.check_invariants()?;
         self.schedules.check_invariants(self.last_index)?;
-        self.hold_limits.check_invariants(self.log_time)?;
         self.demotions.check_invariants(self.last_index)?;
-        self.check_timer_invariants()?;
-        self.check_history_invariants()
+        self.clock.check_invariants(self.last_index)?;
+        self.life_cycle.check_invariants(&self.log_view())
     }
 
     /// Checks the few invariants without which a decoded state is unsafe to use. The decoder does not check all: a state that
@@ -48,24 +43,5 @@ impl SystemState {
         self.conflicts.check_bounds(self.settings.conflict_window)?;
         self.machines.check_bounds()?;
         self.queues.check_bounds()
-    }
-
-    fn check_timer_invariants(&self) -> Result<(), Violation> {
-        const PART: &str = "timers";
-        let timers = self.timers;
-        ensure_le!(PART, timers.last_index, self.last_index);
-        ensure!(
-            PART,
-            (timers.last_index.0 > 0) == (timers.last_jiffy > 0),
-            "{timers:?} has only half of a timer"
-        );
-        // Otherwise the leader would keep advancing the due clock, and no trim could pass unsealed entries.
-        let are_all_due = timers.last_jiffy < due::jiffy_after(self.due_clock);
-        ensure!(PART, timers.next_jiffy.is_none() || !are_all_due, "{timers:?} waits, although all are due");
-        ensure_le!(PART, self.released_timers.len(), limits::GRANTS);
-        for released_through in self.released_timers.values() {
-            ensure_le!(PART, *released_through, self.last_index);
-        }
-        Ok(())
     }
 }

@@ -28,7 +28,7 @@ impl SystemState {
         }
         let log = Log {
             context: self.context(share),
-            history: &self.history,
+            history: self.life_cycle.history(),
             conflicts: &self.conflicts,
             hasher: self.hasher,
             checkpoints: self.checkpoints.get(&name),
@@ -79,7 +79,7 @@ impl SystemState {
         {
             self.checkpoints.retain(&name, |listed| kept.contains(&listed.index));
             // A point that was added during the upload found the machine busy, and an idle log adds no other.
-            if let Some(point) = self.trimming.points.last() {
+            if let Some(point) = self.trimming().points.last() {
                 self.extend_idle_checkpoints(point.index);
             }
         }
@@ -91,7 +91,7 @@ impl SystemState {
         if wrong.is_empty() {
             return;
         }
-        let manifest = &self.history.manifest;
+        let manifest = &self.history().manifest;
         let usable = self.checkpoints.usable(name, manifest.last_changed.max(manifest.min_reader_position()));
         if usable.iter().any(|checkpoint| !wrong.contains(&checkpoint.index)) {
             self.checkpoints.retain(name, |checkpoint| !wrong.contains(&checkpoint.index));
@@ -124,7 +124,7 @@ impl SystemState {
 
     /// The last erasure that can concern the checkpoints of this name; 0 if there is none.
     pub(crate) fn last_erasure_for(&self, name: &str) -> Index {
-        let last_erasure = self.history.removals.last_erasure;
+        let last_erasure = self.history().removals.last_erasure;
         self.machines.get(name).map_or(last_erasure, |machine| machine.last_erasure(last_erasure))
     }
 }

@@ -19,6 +19,7 @@
 pub(crate) mod appends;
 pub(crate) mod batch;
 mod chain;
+mod clock;
 mod command;
 mod dispatch;
 mod dry_run;
@@ -30,10 +31,12 @@ mod grants;
 mod housekeeping;
 mod invariants;
 mod levels;
+mod life_cycle;
 mod machines;
 mod outcome;
 mod parts;
 pub(crate) mod resolve;
+mod stored;
 pub mod value;
 
 pub use crate::features::locks::{LockReply, LockStatus};
@@ -59,28 +62,23 @@ use crate::features::provenance::Provenance;
 use crate::features::queues::Queues;
 use crate::features::schedules::Schedules;
 use crate::features::sessions::Sessions;
-use crate::life_cycle::deletion::{Copies, DeletionShares};
-use crate::life_cycle::history::History;
-use crate::life_cycle::retention::{Ages, Overhead, SnapshotPoint, Timeline};
-use crate::life_cycle::{ArchiveHold, HoldLimits};
+use crate::features::timers::DueClock;
+use crate::life_cycle::LifeCycle;
+use crate::life_cycle::retention::SnapshotPoint;
 use crate::model::arithmetic::log_time_after;
 use crate::model::configuration::{Configuration, OperationId};
 use crate::model::conflicts::ConflictWindow;
 use crate::model::context::Context;
-use crate::model::encoding::{DecodeError, Writer, is_default};
+use crate::model::encoding::{DecodeError, Writer};
 use crate::model::entry::Entry;
 use crate::model::grants::Share;
 use crate::model::terms::TermHasher;
-use crate::model::timers::Timers;
 use crate::model::{encoding, settings};
 use crate::types::settings::Settings;
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
-use alloc::collections::BTreeMap;
-use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
-use minicbor::{Decode, Encode};
 use value::Value;
 
 /// Approximate disk space of a slot beside its value, in bytes.
@@ -90,76 +88,36 @@ const APPEND_OUTCOME_BYTES: usize = 18;
 
 /// The state after every slot up to `applied`. Each field is described at its getter, and
 /// [`SystemState::check_invariants`] says how the fields relate.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SystemState {
-    #[n(0)]
-    pub(crate) applied: Slot,
-    #[n(1)]
-    pub(crate) last_index: Index,
-    #[n(2)]
-    pub(crate) stored_bytes: u64,
-    #[n(3)]
-    pub(crate) log_time: Duration,
-    #[n(4)]
-    pub(crate) entry_time: Time,
-    #[n(5)]
-    pub(crate) due_clock: Time,
-    #[n(6)]
-    pub(crate) timers: Timers,
-    #[n(7)]
-    pub(crate) released_timers: BTreeMap<String, Index>,
-    #[n(8)]
-    pub(crate) settings: Settings,
-    #[n(9)]
-    pub(crate) configurations: Configurations,
-    #[n(10)]
-    pub(crate) leaders: Leaders,
-    #[n(11)]
-    pub(crate) recoveries: u32,
-    #[n(12)]
-    pub(crate) sessions: Sessions,
-    #[n(13)]
-    pub(crate) hasher: TermHasher,
-    #[n(14)]
-    pub(crate) conflicts: ConflictWindow,
-    #[n(15)]
-    pub(crate) keys: IndexedKeys,
-    #[n(16)]
-    pub(crate) queues: Queues,
-    #[n(17)]
-    pub(crate) locks: Locks,
-    #[n(18)]
-    pub(crate) schedules: Schedules,
-    #[n(19)]
-    pub(crate) consumers: Consumers,
-    #[n(20)]
-    pub(crate) checkpoints: Checkpoints,
-    #[n(21)]
-    pub(crate) trimming: Trimming,
-    #[n(22)]
-    pub(crate) timeline: Timeline,
-    #[n(23)]
-    pub(crate) ages: Ages,
-    #[n(24)]
-    pub(crate) history: History,
-    #[n(25)]
-    pub(crate) deletion_shares: DeletionShares,
-    #[n(26)]
-    pub(crate) overhead: Overhead,
-    #[n(27)]
-    pub(crate) archive: Option<ArchiveHold>,
-    #[n(28)]
-    pub(crate) demotions: Demotions,
-    #[n(29)]
-    pub(crate) copies: Copies,
-    #[n(30)]
-    pub(crate) hold_limits: HoldLimits,
-    #[n(31)]
-    pub(crate) provenance: Provenance,
-    #[n(32)]
-    pub(crate) chain: Chain,
-    #[cbor(n(33), skip_if = "is_default")]
-    pub(crate) machines: Machines,
+    // The log itself.
+    applied: Slot,
+    last_index: Index,
+    stored_bytes: u64,
+    log_time: Duration,
+    entry_time: Time,
+    recoveries: u32,
+    settings: Settings,
+    hasher: TermHasher,
+    conflicts: ConflictWindow,
+    chain: Chain,
+
+    // The features.
+    configurations: Configurations,
+    leaders: Leaders,
+    sessions: Sessions,
+    keys: IndexedKeys,
+    consumers: Consumers,
+    checkpoints: Checkpoints,
+    machines: Machines,
+    clock: DueClock,
+    queues: Queues,
+    schedules: Schedules,
+    locks: Locks,
+    demotions: Demotions,
+    provenance: Provenance,
+
+    life_cycle: LifeCycle,
 }
 
 /// The effect of applying a slot.
@@ -204,9 +162,7 @@ impl SystemState {
             stored_bytes: 0,
             log_time: Duration::ZERO,
             entry_time: Time(0),
-            due_clock: Time(0),
-            timers: Timers::default(),
-            released_timers: BTreeMap::new(),
+            clock: DueClock::default(),
             settings: genesis.settings,
             configurations: Configurations::new(genesis),
             leaders: Leaders::new(Vec::new()),
@@ -220,16 +176,8 @@ impl SystemState {
             schedules: Schedules::default(),
             consumers: Consumers::default(),
             checkpoints: Checkpoints::default(),
-            trimming: Trimming::default(),
-            timeline: Timeline::default(),
-            ages: Ages::default(),
-            history: History::default(),
-            deletion_shares: DeletionShares::default(),
-            overhead: Overhead::default(),
-            archive: None,
+            life_cycle: LifeCycle::default(),
             demotions: Demotions::default(),
-            copies: Copies::default(),
-            hold_limits: HoldLimits::default(),
             provenance: Provenance::default(),
             chain: Chain::default(),
             machines: Machines::default(),
@@ -277,7 +225,7 @@ impl SystemState {
             Value::Trim { through } => self.trim(through).map_or(Effect::None, Effect::Trim),
             Value::Recovered { members } => {
                 self.recoveries += 1;
-                self.history.recover();
+                self.life_cycle.recover();
                 self.locks.recover(self.token_floor(), self.log_time);
                 // The log has a new id, which invalidates every receipt.
                 self.queues.release_leases();
@@ -289,8 +237,7 @@ impl SystemState {
             }
         };
         self.applied = slot;
-        self.record_overhead(slot_bytes, &effect);
-        self.update_due_points();
+        self.note_applied_slot(slot_bytes, &effect);
         self.chain.extend(slot, bytes, first, self.last_index, &outcomes.finish());
         if slot.0.is_multiple_of(u64::from(self.settings.chain_interval)) {
             self.chain.add_point(slot);
@@ -303,42 +250,18 @@ impl SystemState {
         (self.newest_leader().is_some() || self.last_index > Index(0)).then_some(self.hasher)
     }
 
-    fn record_overhead(&mut self, slot_bytes: u64, effect: &Effect) {
-        let overhead = &mut self.overhead;
-        match effect {
-            Effect::Batch { commands, entries, .. } => overhead.add_slot(slot_bytes, commands, entries),
-            _ => overhead.add_slot(slot_bytes, &[], &[]),
-        }
-        if matches!(effect, Effect::SnapshotPoint) {
-            let points = self.timeline.points().iter().chain(&self.trimming.points);
-            overhead.add_point(self.applied, &points.map(|point| point.slot).collect());
-        }
-    }
-
     /// The position of the log after the applied slot.
     pub(crate) fn end_point(&self) -> SnapshotPoint {
-        let (stored_bytes, log_time) = (self.stored_bytes, self.log_time);
-        SnapshotPoint { slot: self.applied, index: self.last_index, stored_bytes, log_time }
+        self.log_view().end_point()
     }
 
     /// Whether the log rejects the writes of clients.
     pub fn is_demoted(&self) -> bool {
-        self.demotions.current.is_some()
+        self.demotions.is_demoted()
     }
 
     pub(crate) fn check_writable(&self) -> Result<(), ApplyError> {
         self.demotions.current.map_or(Ok(()), |demotion| Err(ApplyError::Demoted(demotion)))
-    }
-
-    fn add_snapshot_point(&mut self, slot: Slot) -> Effect {
-        let point = SnapshotPoint { slot, ..self.end_point() };
-        if !self.trimming.add(point) {
-            return Effect::None;
-        }
-        self.timeline.add(point);
-        self.keys.note_snapshot_point();
-        self.extend_idle_checkpoints(point.index);
-        Effect::SnapshotPoint
     }
 
     fn apply_batch(
@@ -359,7 +282,11 @@ impl SystemState {
         let now = self.log_time;
         inject!(LockByWallClock, now = Duration::from_micros(self.entry_time.0));
         self.locks.expire(now);
-        self.advance_history();
+        if self.life_cycle.may_advance() {
+            self.change_life_cycle(|life_cycle, log, holds, effects| {
+                life_cycle.advance_history(log, holds, effects)
+            });
+        }
         let now = self.log_time;
         inject!(LeaseByWallClock, now = Duration::from_micros(self.entry_time.0));
         self.queues.expire(now, self.settings.format_level);
@@ -379,14 +306,14 @@ impl SystemState {
             command_outcomes.push(CommandOutcome { origin, result });
         }
         if !entries.is_empty() {
-            self.ages.record(self.last_index, self.log_time);
+            self.life_cycle.note_batch(self.last_index, self.log_time);
         }
         inject!(BatchUnseen, self.index_entries(first, &entries));
         Effect::Batch { first, time, entries, skipped, commands: command_outcomes }
     }
 
     pub(crate) fn context(&self, share: Option<Share>) -> Context {
-        let manifest = &self.history.manifest;
+        let manifest = &self.history().manifest;
         Context {
             share,
             now: self.log_time,
@@ -394,15 +321,15 @@ impl SystemState {
             format_level: self.settings.format_level,
             min_reader_position: manifest.min_reader_position(),
             last_changed: manifest.last_changed,
-            purging_through: self.history.purging_through(),
+            purging_through: self.history().purging_through(),
             unfollowed_deletion: if self.has_unfollowed_deletions() {
-                self.history.deletions.last
+                self.history().deletions.last
             } else {
                 Index(0)
             },
             archived: self
-                .archive
-                .and(self.trimming.points.last())
+                .archive()
+                .and(self.trimming().points.last())
                 .map_or(manifest.last_changed, |point| point.index),
             last_index: self.last_index,
         }

@@ -13,7 +13,7 @@ use crate::features::provenance::Provenance;
 use crate::features::queues::Queues;
 use crate::features::schedules::Schedules;
 use crate::features::sessions::Sessions;
-use crate::life_cycle::deletion::DeletionShares;
+use crate::life_cycle::deletion::{Copies, DeletionShares};
 use crate::life_cycle::history::History;
 use crate::life_cycle::retention::Timeline;
 use crate::life_cycle::{ArchiveHold, HoldLimits, Trimming};
@@ -56,17 +56,17 @@ impl SystemState {
     /// A wall-clock time that a majority of the voters has reached. It never decreases, and advances only while a timer or a
     /// schedule needs it.
     pub fn due_clock(&self) -> Time {
-        self.due_clock
+        self.clock.reached()
     }
 
     /// Where and when the log has timers.
     pub fn timers(&self) -> Timers {
-        self.timers
+        self.clock.timers()
     }
 
     /// By released grant, the index up to which its timers are kept only if a queue has them as jobs.
     pub fn released_timers(&self) -> &BTreeMap<String, Index> {
-        &self.released_timers
+        self.clock.released()
     }
 
     /// The settings in force.
@@ -142,27 +142,27 @@ impl SystemState {
 
     /// Where the log begins, and its snapshot points.
     pub fn trimming(&self) -> &Trimming {
-        &self.trimming
+        self.life_cycle.trimming()
     }
 
     /// The age of the entries.
     pub fn timeline(&self) -> &Timeline {
-        &self.timeline
+        self.life_cycle.timeline()
     }
 
     /// The files with the sealed entries, and the rules for their retention.
     pub fn history(&self) -> &History {
-        &self.history
+        self.life_cycle.history()
     }
 
     /// Whose the pending deletions are.
     pub fn deletion_shares(&self) -> &DeletionShares {
-        &self.deletion_shares
+        self.life_cycle.deletion_shares()
     }
 
     /// The trim hold of the log's archive; `None` if trims do not wait for one.
     pub fn archive(&self) -> Option<ArchiveHold> {
-        self.archive
+        self.life_cycle.archive()
     }
 
     /// Whether the log accepts writes, and which log takes over if not.
@@ -177,7 +177,12 @@ impl SystemState {
 
     /// How long grants may hold back retention.
     pub fn hold_limits(&self) -> &HoldLimits {
-        &self.hold_limits
+        self.life_cycle.hold_limits()
+    }
+
+    /// The copies of this log that a purge does not clear.
+    pub fn copies(&self) -> &Copies {
+        self.life_cycle.copies()
     }
 
     /// The hash chain over the applied slots.
@@ -188,13 +193,14 @@ impl SystemState {
     /// Bypasses apply. Only for mutants, and for tests that damage a state.
     #[doc(hidden)]
     pub fn tamper(&mut self) -> MutableParts<'_> {
+        let (trimming, history) = self.life_cycle.tamper();
         MutableParts {
             last_index: &mut self.last_index,
             configurations: &mut self.configurations,
             sessions: &mut self.sessions,
             consumers: &mut self.consumers,
-            trimming: &mut self.trimming,
-            history: &mut self.history,
+            trimming,
+            history,
             chain: &mut self.chain,
         }
     }

@@ -71,13 +71,11 @@ const STATE_FIELDS: [&str; 4] = [
 
 #[test]
 fn every_field_of_the_state_has_an_attack_or_needs_none() {
-    let source = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../log/src/state_machine/mod.rs"));
-    let (_, rest) = source.split_once("pub struct SystemState {").unwrap();
+    let source = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../log/src/state_machine/stored.rs"));
+    let (_, rest) = source.split_once("struct StoredState<'a> {").unwrap();
     let (fields, _) = rest.split_once('}').unwrap();
-    let declared: BTreeSet<_> = fields
-        .lines()
-        .filter_map(|line| Some(line.trim().trim_start_matches("pub(crate) ").split_once(':')?.0))
-        .collect();
+    let declared: BTreeSet<_> =
+        fields.lines().filter_map(|line| Some(line.trim().split_once(':')?.0)).collect();
     let listed: BTreeSet<_> = STATE_FIELDS.iter().flat_map(|names| names.split(' ')).collect();
     assert_eq!(declared, listed);
 }

@@ -183,4 +183,9 @@ impl Demotions {
         }
         Ok(())
     }
+
+    /// Whether the log rejects the writes of clients.
+    pub(crate) fn is_demoted(&self) -> bool {
+        self.current.is_some()
+    }
 }

@@ -3,10 +3,9 @@
 //! A purge cannot clear these copies. They are in the replicated state so that every member's status names them, also while
 //! the object store is down.
 
-use crate::life_cycle::holds::ArchiveHold;
+use crate::model::configuration::Configuration;
 use crate::model::limits;
-use crate::state_machine::SystemState;
-use crate::types::{ClusterId, Index, MemberId, Time};
+use crate::types::{ClusterId, Index, MemberId, Slot, Time};
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
@@ -117,6 +116,12 @@ fn epoch_steps(time: Time) -> u64 {
     (time.0.saturating_sub(FIRST_STEP.0) / MICROS_PER_STEP).min(MAX_STEPS)
 }
 
+/// The names of the members of all these configurations.
+fn known_members(configurations: &[Configuration]) -> BTreeMap<MemberId, String> {
+    let members = configurations.iter().flat_map(|configuration| &configuration.members);
+    members.map(|(id, member)| (*id, member.name.clone())).collect()
+}
+
 impl Copies {
     pub(crate) fn epoch_offset(&self, recoveries: u32) -> u64 {
         self.epoch_offsets.get(&recoveries).copied().unwrap_or(0)
@@ -141,80 +146,70 @@ impl Copies {
         self.is_archive_unlisted = false;
         self.inventory = Some(inventory);
     }
-}
-
-impl SystemState {
-    /// The copies of this log that a purge does not clear.
-    pub fn copies(&self) -> &Copies {
-        &self.copies
-    }
 
     /// The names of the members that have left, including those of former logs, unless their volumes are known to be destroyed.
-    pub fn leftover_volumes(&self) -> BTreeMap<MemberId, String> {
-        let current = &self.configurations.latest().members;
-        let mut leftover = self.known_members();
-        leftover.retain(|id, _| !current.contains_key(id) && !self.copies.destroyed_volumes.contains(id));
+    pub(crate) fn leftover_volumes(&self, configurations: &[Configuration]) -> BTreeMap<MemberId, String> {
+        let is_member = |id| configurations.last().is_some_and(|latest| latest.members.contains_key(&id));
+        let mut leftover = known_members(configurations);
+        leftover.retain(|id, _| !is_member(*id) && !self.destroyed_volumes.contains(id));
         leftover
     }
 
-    fn known_members(&self) -> BTreeMap<MemberId, String> {
-        let members = self.configurations.all().iter().flat_map(|configuration| &configuration.members);
-        members.map(|(id, member)| (*id, member.name.clone())).collect()
-    }
-
-    /// Remembers an archive that the log has left before an inventory recorded its URL.
-    pub(crate) fn note_archive_change(&mut self, former: Option<ArchiveHold>) {
-        let name = |hold: ArchiveHold| alloc::format!("former-backup-{:016x}", hold.destination);
-        if let Some(hold) = former.filter(|_| self.copies.is_archive_unlisted) {
-            self.copies.unreachable.insert(name(hold), KnownCopy::archive("unknown"));
+    /// Remembers an archive that the log has left before an inventory recorded its URL. Archives are named by their destinations.
+    pub(crate) fn note_archive_change(&mut self, former: Option<u64>, current: Option<u64>) {
+        let name = |destination: u64| alloc::format!("former-backup-{destination:016x}");
+        if let Some(destination) = former.filter(|_| self.is_archive_unlisted) {
+            self.unreachable.insert(name(destination), KnownCopy::archive("unknown"));
         }
-        if let Some(hold) = self.archive {
-            self.copies.unreachable.remove(&name(hold));
+        if let Some(destination) = current {
+            self.unreachable.remove(&name(destination));
         }
-        self.copies.is_archive_unlisted = self.archive.is_some();
+        self.is_archive_unlisted = current.is_some();
     }
 
     /// Makes the epochs and tokens after the next recovery continue from `time`.
-    pub(crate) fn set_epoch_time(&mut self, time: Time) {
+    pub(crate) fn set_epoch_time(&mut self, time: Time, applied: Slot, recoveries: u32) {
         // Two restores of one backup have the same recovery count, so only the time can order their epochs.
-        let offset = epoch_steps(time).saturating_sub(self.applied.0);
+        let offset = epoch_steps(time).saturating_sub(applied.0);
         inject!(RestoresShareEpochs, offset = 0);
-        self.copies.epoch_offsets.insert(self.recoveries.saturating_add(1), offset);
+        self.epoch_offsets.insert(recoveries.saturating_add(1), offset);
         // The next log inherits the trim hold, and finds the former archive in its own inventory.
-        self.copies.is_archive_unlisted = false;
+        self.is_archive_unlisted = false;
     }
 
-    pub(crate) fn record_restore(&mut self, record: &RestoreRecord) {
-        self.copies.copy_of = record.is_copy.then_some(record.source);
-        self.copies.leave_directory();
+    pub(crate) fn record_restore(&mut self, record: &RestoreRecord, configurations: &[Configuration]) {
+        self.copy_of = record.is_copy.then_some(record.source);
+        self.leave_directory();
         if record.is_copy {
             // The source lives on, and nobody must be told to destroy its volumes for the sake of a drill.
-            self.copies.unreachable.clear();
-            self.copies.destroyed_volumes = self.known_members().into_keys().collect();
+            self.unreachable.clear();
+            self.destroyed_volumes = known_members(configurations).into_keys().collect();
             return;
         }
         let source_archive = alloc::format!("{}/{}", record.location, record.source);
         if source_archive.len() <= limits::TAG_BYTES {
-            self.copies.unreachable.insert(source_archive, KnownCopy::archive(&record.location));
+            self.unreachable.insert(source_archive, KnownCopy::archive(&record.location));
         }
         // A promoted standby is a member now.
-        self.copies.unreachable.remove(&record.cluster.to_string());
+        self.unreachable.remove(&record.cluster.to_string());
     }
 
     /// Forgets a copy. One that still exists in the log's directory comes back with an inventory.
-    pub(crate) fn forget_copy(&mut self, name: &str) {
-        if let Some(member) = self.leftover_volumes().into_keys().find(|id| id.to_string() == name) {
-            let known = self.known_members();
-            self.copies.destroyed_volumes.retain(|id| known.contains_key(id));
-            self.copies.destroyed_volumes.push(member);
+    pub(crate) fn forget_copy(&mut self, name: &str, has_archive: bool, configurations: &[Configuration]) {
+        if let Some(member) =
+            self.leftover_volumes(configurations).into_keys().find(|id| id.to_string() == name)
+        {
+            let known = known_members(configurations);
+            self.destroyed_volumes.retain(|id| known.contains_key(id));
+            self.destroyed_volumes.push(member);
         }
-        if self.archive.is_none() {
-            self.copies.leave_directory();
+        if !has_archive {
+            self.leave_directory();
         }
-        self.copies.unreachable.remove(name);
-        let listed = self.copies.inventory.as_mut().and_then(|inventory| inventory.copies.remove(name));
+        self.unreachable.remove(name);
+        let listed = self.inventory.as_mut().and_then(|inventory| inventory.copies.remove(name));
         if listed.is_some_and(|copy| copy.is_standby) {
-            self.copies.destroyed_standbys.push(name.into());
+            self.destroyed_standbys.push(name.into());
         }
     }
 }

@@ -125,7 +125,7 @@ pub struct Task {
     /// The due clock, if the log may have unfinished timers.
     #[n(8)]
     pub(crate) due_clock: Option<Time>,
-    /// See [`SystemState::released_timers`](crate::state_machine::SystemState::released_timers).
+    /// By released grant, the index up to which its timers are kept only if a queue has them as jobs.
     #[n(9)]
     pub(crate) released_timers: BTreeMap<String, Index>,
     #[n(10)]

@@ -1,7 +1,7 @@
 //! The trim hold: the log is not trimmed past what its archive has (docs: reference/backup.md, "The trim hold").
 
+use crate::life_cycle::LifeCycle;
 use crate::life_cycle::history::HistoryFile;
-use crate::state_machine::{Reply, SystemState};
 use crate::types::Slot;
 use minicbor::{Decode, Encode};
 
@@ -36,7 +36,7 @@ pub enum ArchiveOperation {
 }
 
 impl ArchiveOperation {
-    pub(crate) fn apply(self, hold: &mut Option<ArchiveHold>) -> Reply {
+    fn apply(self, hold: &mut Option<ArchiveHold>) {
         match self {
             Self::Hold { destination } => {
                 let kept = hold.filter(|hold| hold.destination == destination);
@@ -51,13 +51,26 @@ impl ArchiveOperation {
             }
             Self::Release => *hold = None,
         }
-        Reply::Done
     }
 }
 
-impl SystemState {
+impl LifeCycle {
+    /// Applies an operation on the trim hold. While the archive has the only copy of a file, the hold can only advance.
+    pub(crate) fn change_archive(&mut self, operation: ArchiveOperation) {
+        if !matches!(operation, ArchiveOperation::Advance(_)) && self.history.is_pinned() {
+            return;
+        }
+        let former = self.archive.map(|hold| hold.destination);
+        operation.apply(&mut self.archive);
+        let current = self.archive.map(|hold| hold.destination);
+        if current != former {
+            self.history.forget_archive();
+            self.copies.note_archive_change(former, current);
+        }
+    }
+
     /// Whether a trim through `slot` must wait for the archive.
-    pub fn awaits_archive(&self, slot: Slot) -> bool {
+    pub(crate) fn awaits_archive(&self, slot: Slot) -> bool {
         self.archive.is_some_and(|hold| hold.archived < slot)
     }
 

@@ -1,12 +1,16 @@
 //! How long a grant may hold back retention.
 
+use super::Holds;
+use super::jobs::JobHolder;
+use crate::life_cycle::LifeCycle;
+use crate::life_cycle::log_view::LogView;
 use crate::model::arithmetic::Minus;
 use crate::model::grants::{GrantName, Owner};
 use crate::model::limits;
 use crate::model::violation::{Violation, ensure_le};
-use crate::state_machine::SystemState;
 use crate::types::Index;
 use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
 use core::time::Duration;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -59,25 +63,30 @@ impl HoldLimits {
     }
 }
 
-impl SystemState {
+impl LifeCycle {
     /// The due snapshot points after `index`, each with the time for which `owner` has held it.
-    pub(crate) fn held_points(&self, owner: &Owner, index: Index) -> impl Iterator<Item = (Index, Duration)> {
+    pub(crate) fn held_points(
+        &self,
+        owner: &Owner,
+        index: Index,
+        log: &LogView<'_>,
+    ) -> impl Iterator<Item = (Index, Duration)> {
         // The time before the limit was set does not count.
         let limited_since = self.hold_limits.of(owner).map_or(Duration::ZERO, |hold| hold.since);
         let held = self.timeline.due_points().filter(move |(point, _)| point.index > index);
-        held.map(move |(point, due_since)| (point.index, self.log_time.minus(due_since.max(limited_since))))
+        held.map(move |(point, due_since)| (point.index, log.log_time.minus(due_since.max(limited_since))))
     }
 
     /// For how long `owner` has held the oldest due entries after `index`; `None` if none of them is due.
-    pub(crate) fn hold_duration(&self, owner: &Owner, index: Index) -> Option<Duration> {
-        let (_, duration) = self.held_points(owner, index).next()?;
+    pub(crate) fn hold_duration(&self, owner: &Owner, index: Index, log: &LogView<'_>) -> Option<Duration> {
+        let (_, duration) = self.held_points(owner, index, log).next()?;
         Some(duration)
     }
 
     /// The index up to which `owner` has held entries for as long as it may.
-    pub(crate) fn overdue_through(&self, owner: &Owner) -> Index {
+    pub(crate) fn overdue_through(&self, owner: &Owner, log: &LogView<'_>) -> Index {
         let Some(hold) = self.hold_limits.of(owner) else { return Index(0) };
-        let overdue = self.held_points(owner, Index(0)).take_while(|(_, held)| *held >= hold.limit);
+        let overdue = self.held_points(owner, Index(0), log).take_while(|(_, held)| *held >= hold.limit);
         overdue.last().map_or(Index(0), |(point, _)| point)
     }
 
@@ -85,28 +94,55 @@ impl SystemState {
     ///
     /// Suppose that a local consumer has held them for a week. A tenant with a limit of a day would otherwise be overdue as soon
     /// as it begins to read.
-    pub(crate) fn restart_hold_behind_others(&mut self, grant: &GrantName) {
+    pub(crate) fn restart_hold_behind_others(
+        &mut self,
+        grant: &GrantName,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+    ) {
         let last_changed = self.history.manifest.last_changed;
         let Some((oldest, _)) = self.timeline.due_points().find(|(point, _)| point.index > last_changed)
         else {
             return;
         };
         let is_held_by_grant =
-            self.holds().any(|(owner, index)| owner.as_ref() == Some(grant) && index < oldest.index);
+            self.positions(holds).any(|(owner, index)| owner.as_ref() == Some(grant) && index < oldest.index);
         if is_held_by_grant {
             return;
         }
         // If nobody holds them, the time keeps running. Otherwise a grant could renew its hold by creating its consumer again.
-        let is_held_by_others = self.trim_limit() < oldest.index || self.awaits_archive(oldest.slot);
+        let is_held_by_others =
+            self.trim_limit(log, holds) < oldest.index || self.awaits_archive(oldest.slot);
         if is_held_by_others {
-            self.hold_limits.restart(grant, self.log_time);
+            self.hold_limits.restart(grant, log.log_time);
         }
     }
 
     /// The shortest limit of a grant that holds back retention now. Log time must advance for it to end.
-    pub fn hold_wait(&self) -> Option<Duration> {
+    pub(crate) fn hold_wait(&self, holds: &impl Holds) -> Option<Duration> {
         let (newest, _) = self.timeline.due_points().last()?;
-        let holds = self.holds().filter(|(_, index)| *index < newest.index);
+        let holds = self.positions(holds).filter(|(_, index)| *index < newest.index);
         holds.filter_map(|(owner, _)| Some(self.hold_limits.of(owner)?.limit)).min()
+    }
+
+    /// The owner of each hold, with the time for which it has kept the oldest entries that retention would remove, if it keeps any.
+    pub(crate) fn hold_durations<'a>(
+        &self,
+        log: &LogView<'_>,
+        holds: &'a impl Holds,
+    ) -> Vec<(&'a Owner, Option<Duration>)> {
+        let last_changed = self.history.manifest.last_changed;
+        let mut durations = Vec::new();
+        for (owner, index) in self.positions(holds) {
+            durations.push((owner, self.hold_duration(owner, index.max(last_changed), log)));
+        }
+        for queue in holds.queues() {
+            durations.push((queue.owner(), self.sealed_job_hold(queue, log)));
+        }
+        durations
+    }
+
+    pub(crate) fn set_hold_limits(&mut self, limits: BTreeMap<GrantName, Duration>, now: Duration) {
+        self.hold_limits.set(limits, now);
     }
 }

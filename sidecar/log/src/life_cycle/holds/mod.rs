@@ -10,21 +10,48 @@ mod jobs;
 
 pub use archive::{ArchiveHold, ArchiveOperation};
 pub use grants::HoldLimits;
+pub(crate) use jobs::JobHolder;
 
+use super::LifeCycle;
+use super::log_view::LogView;
 use crate::model::grants::Owner;
-use crate::state_machine::SystemState;
 use crate::types::Index;
 
-impl SystemState {
+/// The position of a consumer or of a name's newest checkpoint, after which it needs every entry.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReaderHold<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) owner: &'a Owner,
+    pub(crate) position: Index,
+}
+
+/// All that still needs entries. The state machine implements this with its features.
+///
+/// The holds are looked up on demand rather than collected into lists, because the life cycle runs after every batch and seldom needs
+/// them.
+pub(crate) trait Holds {
+    type Queue: JobHolder;
+
+    /// The readers that hold expired entries. A purge does not wait for them.
+    fn consumers(&self) -> impl Iterator<Item = ReaderHold<'_>>;
+
+    /// The readers that must replay the log exactly, and so hold deleted entries too.
+    fn checkpoints(&self) -> impl Iterator<Item = ReaderHold<'_>>;
+
+    /// The queues, which hold their unfinished jobs, and not the entries between those.
+    fn queues(&self) -> impl Iterator<Item = &Self::Queue>;
+
+    /// The index past which a trim would lose an idempotency key that is within the deduplication window, if there is such a key.
+    fn keys(&self) -> Option<Index>;
+}
+
+impl LifeCycle {
     /// Each consumer, queue and checkpoint that protects entries: its owner, and the last index that it does not need.
-    pub(crate) fn holds(&self) -> impl Iterator<Item = (&Owner, Index)> {
-        let consumers = self.consumers.holds().map(|(_, owner, index)| (owner, index));
-        let queues = self.queues.all().values().map(|queue| (&queue.owner, queue.trim_limit()));
-        let checkpoints = self.checkpoints.holds().map(|(_, owner, index)| (owner, index));
-        consumers
-            .chain(queues)
-            .chain(checkpoints)
-            .filter(|(owner, index)| !self.is_left_behind(owner, *index))
+    fn positions<'a>(&self, holds: &'a impl Holds) -> impl Iterator<Item = (&'a Owner, Index)> {
+        let readers =
+            holds.consumers().chain(holds.checkpoints()).map(|reader| (reader.owner, reader.position));
+        let queues = holds.queues().map(|queue| (queue.owner(), queue.trim_limit()));
+        readers.chain(queues).filter(|(owner, index)| !self.is_left_behind(owner, *index))
     }
 
     /// Whether a grant's reader or queue at this position has lost its next entry. It cannot continue, so it holds no later entries.
@@ -34,24 +61,28 @@ impl SystemState {
 
     /// The index past which nothing is trimmed: the lowest of those of the consumers, the queues, the checkpoints and the
     /// keys within the deduplication window. A grant protects an entry no longer than its limit allows.
-    pub fn trim_limit(&self) -> Index {
-        let limits = self.holds().map(|(owner, index)| index.max(self.overdue_through(owner)));
-        limits.chain(self.key_trim_limit()).min().unwrap_or(Index(u64::MAX))
+    pub(crate) fn trim_limit(&self, log: &LogView<'_>, holds: &impl Holds) -> Index {
+        let limits = self.positions(holds).map(|(owner, index)| index.max(self.overdue_through(owner, log)));
+        limits.chain(holds.keys()).min().unwrap_or(Index(u64::MAX))
     }
 
     /// The index after which a consumer or checkpoint holds every entry. That is its position, unless its grant's hold limit has
     /// run out for later entries.
-    pub(crate) fn reader_limit(&self, owner: &Owner, position: Index) -> Index {
+    pub(crate) fn reader_limit(
+        &self,
+        ReaderHold { owner, position, .. }: ReaderHold<'_>,
+        log: &LogView<'_>,
+    ) -> Index {
         const HOLDS_NOTHING: Index = Index(u64::MAX);
         inject!(HeldEntryExpires, return HOLDS_NOTHING);
         if self.is_left_behind(owner, position) {
             return HOLDS_NOTHING;
         }
         let Some(hold) = self.hold_limits.of(owner) else { return position };
-        let mut limit = position.max(self.overdue_through(owner));
+        let mut limit = position.max(self.overdue_through(owner, log));
         // A purge waits for readers even if nothing has expired. The same limit applies, from the time at which it could begin.
         if let Some(purge) = self.history.deletions.purge {
-            let delayed_for = self.log_time.saturating_sub(purge.not_before);
+            let delayed_for = log.log_time.saturating_sub(purge.not_before);
             if delayed_for >= hold.limit {
                 limit = limit.max(purge.target);
             }
@@ -60,15 +91,15 @@ impl SystemState {
     }
 
     /// The index after which consumers and checkpoints hold every entry.
-    pub fn reader_hold(&self) -> Index {
-        let readers = self.consumers.holds().chain(self.checkpoints.holds());
-        readers.map(|(_, owner, index)| self.reader_limit(owner, index)).fold(self.last_index, Index::min)
+    pub(crate) fn reader_hold(&self, log: &LogView<'_>, holds: &impl Holds) -> Index {
+        let readers = holds.consumers().chain(holds.checkpoints());
+        readers.map(|reader| self.reader_limit(reader, log)).fold(log.last_index, Index::min)
     }
 
     /// The index after which no deletion is purged. A replica must apply the deleted entries, so checkpoints hold a purge. A
     /// consumer holds only the tombstones, and gets an error if it has missed the entries.
-    pub(crate) fn purge_hold(&self) -> Index {
-        let limits = self.checkpoints.holds().map(|(_, owner, index)| self.reader_limit(owner, index));
-        limits.fold(self.last_index, Index::min)
+    pub(crate) fn purge_hold(&self, log: &LogView<'_>, holds: &impl Holds) -> Index {
+        let limits = holds.checkpoints().map(|reader| self.reader_limit(reader, log));
+        limits.fold(log.last_index, Index::min)
     }
 }

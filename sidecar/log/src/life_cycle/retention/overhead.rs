@@ -6,7 +6,6 @@
 use super::timeline::SnapshotPoint;
 use crate::model::entry::{Entry, SystemEntryKind};
 use crate::model::violation::{Violation, ensure, ensure_le};
-use crate::state_machine::{CommandOutcome, Reply};
 use crate::types::{Index, Slot};
 use alloc::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
@@ -36,13 +35,8 @@ pub(crate) struct Overhead {
 }
 
 impl Overhead {
-    /// Records a slot of this size, in which `commands` have added `entries`.
-    pub(crate) fn add_slot(&mut self, bytes: u64, commands: &[CommandOutcome], entries: &[Entry]) {
-        let has_appended =
-            |command: &CommandOutcome| matches!(command.result, Ok(Reply::Appended { duplicate: false, .. }));
-        if !commands.is_empty() && commands.iter().all(has_appended) {
-            return;
-        }
+    /// Records a slot of this size, which has added `entries`.
+    pub(crate) fn add_slot(&mut self, bytes: u64, entries: &[Entry]) {
         let mut counted = 0;
         for entry in entries {
             if entry.is_system() || entry.system_kind() == Some(SystemEntryKind::Idle) {

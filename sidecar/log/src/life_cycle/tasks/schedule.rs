@@ -1,13 +1,15 @@
 //! Which seals and rewrites are due (docs: design/retention.md, "Schedule"). A `volume` is the size of the leader's in bytes, or 0 if
 //! that is unknown.
 
+use crate::life_cycle::LifeCycle;
 use crate::life_cycle::command::Work;
 use crate::life_cycle::history::{Expiry, HistoryFile};
+use crate::life_cycle::holds::Holds;
+use crate::life_cycle::log_view::LogView;
 use crate::life_cycle::retention::SnapshotPoint;
 use crate::model::arithmetic::Minus;
 use crate::model::limits;
 use crate::model::range::Range;
-use crate::state_machine::SystemState;
 use crate::types::Index;
 use crate::types::settings::SEAL_BYTES;
 use alloc::vec::Vec;
@@ -56,15 +58,15 @@ fn merge_of(files: &[HistoryFile]) -> Option<Work> {
     Some(Work::Rewrite(Range { after: files.first()?.after, through: files.last()?.through }))
 }
 
-impl SystemState {
+impl LifeCycle {
     /// The stored bytes from one seal to the next.
-    pub fn seal_distance(&self, volume: u64) -> u64 {
-        within_volume(self.settings.seal_bytes, volume)
+    pub(crate) fn seal_distance(&self, volume: u64, log: &LogView<'_>) -> u64 {
+        within_volume(log.settings.seal_bytes, volume)
     }
 
     /// The size of the slots that are not sealed, in bytes.
-    pub fn unsealed_bytes(&self) -> u64 {
-        self.stored_bytes.minus(self.history.sealed_point.stored_bytes)
+    pub(crate) fn unsealed_bytes(&self, log: &LogView<'_>) -> u64 {
+        log.stored_bytes.minus(self.history.sealed_point.stored_bytes)
     }
 
     /// The age at which entries are sealed, so that those with the shortest rule are never written.
@@ -76,7 +78,12 @@ impl SystemState {
     }
 
     /// Whether a purge needs the log to be sealed beyond this point.
-    fn does_purge_need_more_than(&self, point: &SnapshotPoint) -> bool {
+    fn does_purge_need_more_than(
+        &self,
+        point: &SnapshotPoint,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+    ) -> bool {
         let deletions = &self.history.deletions;
         // The slots before the end of a sweep may have deleted bytes, and can be trimmed only once they are sealed.
         if point.slot < deletions.swept_at {
@@ -85,28 +92,33 @@ impl SystemState {
         // A sweep that has passed all files continues with a seal, up to its last tombstone.
         let Some(purge) = deletions.purge else { return false };
         let has_passed_all_files = purge.cursor >= self.history.manifest.sealed_through;
-        has_passed_all_files && purge.target > point.index && self.ready_purge().is_some()
+        has_passed_all_files && purge.target > point.index && self.ready_purge(log, holds).is_some()
     }
 
     /// Whether ages or a purge need a snapshot point after the `last` one.
-    pub fn does_history_need_point(&self, last: &SnapshotPoint) -> bool {
+    pub(crate) fn does_history_need_point(
+        &self,
+        last: &SnapshotPoint,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+    ) -> bool {
         // An entry begins to age at the next point.
         let interval = match self.history.rules.shortest_age() {
             Some(age) => (age / POINTS_PER_AGE).min(MAX_INTERVAL),
             None => MAX_INTERVAL,
         };
-        let has_new_entries = self.last_index > last.index;
-        if has_new_entries && self.log_time.minus(last.log_time) >= interval {
+        let has_new_entries = log.last_index > last.index;
+        if has_new_entries && log.log_time.minus(last.log_time) >= interval {
             return true;
         }
-        self.does_purge_need_more_than(last)
+        self.does_purge_need_more_than(last, log, holds)
     }
 
     /// The shortest span of log time that history waits for, if it waits. Log time must then advance in an idle log too.
-    pub fn history_wait(&self) -> Option<Duration> {
+    pub(crate) fn history_wait(&self, log: &LogView<'_>) -> Option<Duration> {
         inject!(IdleLogNeverExpires, return None);
         let (manifest, rules) = (&self.history.manifest, &self.history.rules);
-        let awaits_seal = !rules.is_empty() && self.last_index > manifest.sealed_through;
+        let awaits_seal = !rules.is_empty() && log.last_index > manifest.sealed_through;
         let awaits_rewrite =
             |file: &HistoryFile| file.expiry.due_at.is_some() || file.expiry.is_examined_periodically();
         let may_expire = awaits_seal || manifest.files.iter().any(awaits_rewrite);
@@ -122,42 +134,42 @@ impl SystemState {
 
     /// The work that is due and can begin, most urgent first: the seal, the next step of a purge, expiry from the oldest file on,
     /// and merges.
-    pub fn due_tasks(&self, volume: u64) -> Vec<Work> {
-        if self.is_demoted() {
+    pub(crate) fn due_tasks(&self, volume: u64, log: &LogView<'_>, holds: &impl Holds) -> Vec<Work> {
+        if log.is_demoted {
             return Vec::new();
         }
         let manifest = &self.history.manifest;
-        let reader_hold = self.reader_hold();
-        let mut due = Vec::from_iter(self.due_seal(volume));
-        if let Some(purge) = self.ready_purge()
+        let reader_hold = self.reader_hold(log, holds);
+        let mut due = Vec::from_iter(self.due_seal(volume, log, holds));
+        if let Some(purge) = self.ready_purge(log, holds)
             && let Some(file) =
                 manifest.files_in(Range { after: purge.cursor, through: purge.target }).first()
         {
             due.push(Work::Rewrite(file.range()));
         }
         let median = self.median_of_stream_files();
-        let settled = manifest.boundary_through(self.settled_index());
-        let floors_current_through = self.floors_current_through();
+        let settled = manifest.boundary_through(self.settled_index(log));
+        let floors_current_through = self.floors_current_through(log);
         for file in &manifest.files {
             // Entries leave only below their floors. If one floor is stuck, the file is still examined for the others at times.
             let awaits_floor = file.through > floors_current_through
-                && self.time_since_examination(&file.expiry) < MAX_INTERVAL;
-            let reason = self.rewrite_reason(&file.expiry, reader_hold);
+                && self.time_since_examination(&file.expiry, log) < MAX_INTERVAL;
+            let reason = self.rewrite_reason(&file.expiry, reader_hold, log, holds);
             if reason.is_some_and(|reason| reason != RewriteReason::Deadline || !awaits_floor)
-                || self.are_streams_due(&file.expiry, median, settled)
+                || self.are_streams_due(&file.expiry, median, settled, log)
             {
                 due.push(Work::Rewrite(file.range()));
             }
         }
-        due.extend(self.due_merges(volume));
+        due.extend(self.due_merges(volume, log));
         due.retain(|work| self.range_of(*work).is_some());
         due
     }
 
     /// A seal ends at the first point that makes a file of the full size, or else at the last point that must not wait for that.
-    fn due_seal(&self, volume: u64) -> Option<Work> {
+    fn due_seal(&self, volume: u64, log: &LogView<'_>, holds: &impl Holds) -> Option<Work> {
         let sealed = &self.history.sealed_point;
-        let distance = self.seal_distance(volume);
+        let distance = self.seal_distance(volume, log);
         // Until its slots are trimmed, a seal only takes more space. So seals pause while the archive holds back the trim.
         let stored_twice = sealed.stored_bytes.minus(self.trimming.base.stored_bytes);
         if self.awaits_archive(sealed.slot) && stored_twice >= (2 * distance).max(volume / 8) {
@@ -168,41 +180,49 @@ impl SystemState {
         {
             return Some(Work::Seal(full.slot));
         }
-        let is_purge_waiting = self.does_purge_need_more_than(sealed);
-        let point = unsealed().rfind(|point| is_purge_waiting || self.is_old_enough_to_seal(point))?;
+        let is_purge_waiting = self.does_purge_need_more_than(sealed, log, holds);
+        let point =
+            unsealed().rfind(|point| is_purge_waiting || self.is_old_enough_to_seal(point, log, holds))?;
         Some(Work::Seal(point.slot))
     }
 
-    fn is_old_enough_to_seal(&self, point: &SnapshotPoint) -> bool {
+    fn is_old_enough_to_seal(&self, point: &SnapshotPoint, log: &LogView<'_>, holds: &impl Holds) -> bool {
         // After the floors have risen, the seal need not write the expired entries.
-        if self.log_time.minus(point.log_time) >= self.seal_age()
-            && point.index <= self.floors_current_through()
+        if log.log_time.minus(point.log_time) >= self.seal_age()
+            && point.index <= self.floors_current_through(log)
         {
             return true;
         }
-        if !self.exceeds_retention(point, 1) {
+        if !self.exceeds_retention(point, 1, log) {
             return false;
         }
         // Without rules, streams and timers, a trim drops the expired entries, and no seal is needed. That trim waits for unfinished jobs. So
         // does the seal that takes its place, or a rule that matches nothing would make entries go sooner.
-        let replaces_trim = !self.history.has_only_default_retention() && point.index <= self.trim_limit();
-        replaces_trim || self.has_unfinished_timers()
+        let replaces_trim =
+            !self.history.has_only_default_retention() && point.index <= self.trim_limit(log, holds);
+        replaces_trim || self.has_unfinished_timers(log, holds)
     }
 
-    fn time_since_examination(&self, expiry: &Expiry) -> Duration {
+    fn time_since_examination(&self, expiry: &Expiry, log: &LogView<'_>) -> Duration {
         // `examined_at` comes from the members' reports, and apply does not validate it.
-        self.log_time.saturating_sub(expiry.examined_at)
+        log.log_time.saturating_sub(expiry.examined_at)
     }
 
     /// Whether a file is examined for entries that `keepLast` or `maxIdle` no longer keeps. Only newer entries of their streams can
     /// cause that. So it waits until the files with such streams have doubled, as with Kafka's dirty ratio, or for a while.
-    fn are_streams_due(&self, expiry: &Expiry, median: Option<Index>, settled: Index) -> bool {
+    fn are_streams_due(
+        &self,
+        expiry: &Expiry,
+        median: Option<Index>,
+        settled: Index,
+        log: &LogView<'_>,
+    ) -> bool {
         let Some(known_through) = expiry.streams_through else { return false };
         if known_through >= settled {
             return false;
         }
         let have_doubled = median.is_some_and(|median| known_through <= median);
-        have_doubled || self.time_since_examination(expiry) >= self.seal_age()
+        have_doubled || self.time_since_examination(expiry, log) >= self.seal_age()
     }
 
     /// At least half of the bytes of the files with `keepLast` or `maxIdle` are after this index.
@@ -224,19 +244,25 @@ impl SystemState {
     ///
     /// A rewrite copies the whole file, so it waits until it frees about half of what may expire. Deadlines keep the last few
     /// entries from staying forever. This only schedules the work: the task decides on each entry.
-    pub(crate) fn rewrite_reason(&self, expiry: &Expiry, reader_hold: Index) -> Option<RewriteReason> {
+    pub(crate) fn rewrite_reason(
+        &self,
+        expiry: &Expiry,
+        reader_hold: Index,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+    ) -> Option<RewriteReason> {
         if expiry.rules_version != Some(self.history.rules.version) {
             return Some(RewriteReason::RulesChanged);
         }
         if let Some(kept) = expiry.kept_by_default {
-            let is_half_expired = kept.is_half_passed_by(self.default_cutoff(1));
+            let is_half_expired = kept.is_half_passed_by(self.default_cutoff(1, log));
             // With a retention of 7 days, the first of these entries is 14 days old.
-            let is_first_long_expired = self.default_cutoff(2) > kept.after;
+            let is_first_long_expired = self.default_cutoff(2, log) > kept.after;
             if is_half_expired || is_first_long_expired {
                 return Some(RewriteReason::DefaultRetention);
             }
         }
-        let has_waited_long = self.time_since_examination(expiry) >= MAX_INTERVAL;
+        let has_waited_long = self.time_since_examination(expiry, log) >= MAX_INTERVAL;
         if let Some(held) = expiry.held_by_readers {
             let is_any_released = reader_hold > held.after;
             if held.is_half_passed_by(reader_hold) || (has_waited_long && is_any_released) {
@@ -245,11 +271,11 @@ impl SystemState {
         }
         // The state cannot always count the finished jobs, so after a long wait the file is examined in any case.
         if let Some(jobs) = expiry.held_by_queues
-            && (has_waited_long || self.are_half_finished(jobs, expiry))
+            && (has_waited_long || self.are_half_finished(jobs, expiry, log, holds))
         {
             return Some(RewriteReason::JobsRecheck);
         }
-        let is_past_deadline = expiry.due_at.is_some_and(|due| due <= self.log_time);
+        let is_past_deadline = expiry.due_at.is_some_and(|due| due <= log.log_time);
         inject!(SealedEntriesNeverExpire, is_past_deadline = false);
         if is_past_deadline {
             return Some(RewriteReason::Deadline);
@@ -258,9 +284,9 @@ impl SystemState {
     }
 
     /// Whether the queues that held a file's jobs are known to hold at most half as many now.
-    fn are_half_finished(&self, jobs: Range, expiry: &Expiry) -> bool {
+    fn are_half_finished(&self, jobs: Range, expiry: &Expiry, log: &LogView<'_>, holds: &impl Holds) -> bool {
         let mut unfinished = 0;
-        for queue in self.queue_holds(jobs) {
+        for queue in self.queue_holds(jobs, log, holds) {
             let has_lost_its_hold = queue.overdue_through >= jobs.through;
             if !expiry.queues.may_contain(queue.id) || has_lost_its_hold {
                 continue;
@@ -275,11 +301,11 @@ impl SystemState {
     }
 
     /// Size-tiered merges of adjacent files, widest first.
-    fn due_merges(&self, volume: u64) -> Vec<Work> {
+    fn due_merges(&self, volume: u64, log: &LogView<'_>) -> Vec<Work> {
         let files = &self.history.manifest.files;
         let runs = MERGE_WIDTH.rev().flat_map(|width| files.windows(width));
         let mut merges =
-            Vec::from_iter(runs.filter(|run| self.is_worth_merging(run, volume)).take(MERGE_CHOICES));
+            Vec::from_iter(runs.filter(|run| self.is_worth_merging(run, volume, log)).take(MERGE_CHOICES));
         // The manifest is bounded, so the files of a large log must grow beyond the usual size, the smallest pairs first.
         if files.len() >= limits::HISTORY_FILES / 4 * 3 {
             let mut pairs = Vec::from_iter(files.windows(2));
@@ -289,7 +315,7 @@ impl SystemState {
         merges.into_iter().filter_map(merge_of).collect()
     }
 
-    fn is_worth_merging(&self, run: &[HistoryFile], volume: u64) -> bool {
+    fn is_worth_merging(&self, run: &[HistoryFile], volume: u64, log: &LogView<'_>) -> bool {
         let total = total_weight(run);
         if total > within_volume(SEAL_BYTES, volume) {
             return false;
@@ -297,7 +323,7 @@ impl SystemState {
         run.iter().all(|file| {
             // If each merge at least doubles an entry's file, the entry is copied a logarithmic number of times.
             let is_doubled = 2 * weight(file) <= total;
-            let is_rewritten_soon = file.expiry.due_at.is_some_and(|due| due <= self.log_time + MAX_INTERVAL);
+            let is_rewritten_soon = file.expiry.due_at.is_some_and(|due| due <= log.log_time + MAX_INTERVAL);
             is_doubled && !is_rewritten_soon
         })
     }

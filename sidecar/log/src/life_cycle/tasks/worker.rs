@@ -1,8 +1,10 @@
 //! What one member does next for history. The member and the simulator both run this, and do the I/O.
 
+use crate::life_cycle::LifeCycle;
 use crate::life_cycle::command::{HistoryOperation, Report, Work};
 use crate::life_cycle::history::{History, HistoryFile, LocalCopy, Outcome, Progress, Task};
-use crate::state_machine::SystemState;
+use crate::life_cycle::holds::Holds;
+use crate::life_cycle::log_view::LogView;
 use crate::types::{Index, Instant, MemberId};
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -43,7 +45,7 @@ pub enum Step {
     Run(Arc<Task>),
     /// Propose the operation, and wait for any outcome.
     Propose(HistoryOperation),
-    /// Drop the file's data, if the archive still has it and [`SystemState::may_evict`] agrees. [`Worker::next`] must not be
+    /// Drop the file's data, if the archive still has it and the state's `may_evict` agrees. [`Worker::next`] must not be
     /// called between that check and the drop.
     Evict(Box<HistoryFile>),
 }
@@ -85,21 +87,23 @@ pub struct Worker {
 
 impl Worker {
     /// Returns the next step; `None` until the state changes or time passes. `copy_of` says what this member has.
-    pub fn next(
+    pub(crate) fn next_step(
         &mut self,
-        state: &SystemState,
+        life_cycle: &LifeCycle,
+        log: &LogView<'_>,
+        holds: &impl Holds,
         local: &Local,
         copy_of: impl Fn(&HistoryFile) -> LocalCopy,
     ) -> Option<Step> {
-        let history = &state.history;
-        if !state.configurations.latest().members.contains_key(&local.member) {
+        let history = &life_cycle.history;
+        if !log.configuration().members.contains_key(&local.member) {
             return None;
         }
         // Trims and membership changes wait for this report, so it comes first.
         if let Some(progress) = new_progress(history, local, &copy_of) {
             return Some(Step::Propose(HistoryOperation::Progress(local.member, progress)));
         }
-        if let Some(file) = state.next_eviction(local.excess_bytes, copy_of)
+        if let Some(file) = life_cycle.next_eviction(local.excess_bytes, copy_of)
             && !self.has_just_tried_to_evict(file, local.now)
         {
             self.eviction = Some((file.version, local.now.after(MIN_WAIT)));
@@ -109,7 +113,7 @@ impl Worker {
             if !local.is_leader {
                 return None;
             }
-            return Some(Step::Propose(HistoryOperation::Begin(self.choose(state, local)?)));
+            return Some(Step::Propose(HistoryOperation::Begin(self.choose(life_cycle, log, holds, local)?)));
         };
         let has_started = self.run.as_ref().is_some_and(|run| run.task == task.id);
         if !has_started {
@@ -160,11 +164,17 @@ impl Worker {
     }
 
     /// The work that the leader begins next.
-    fn choose(&mut self, state: &SystemState, local: &Local) -> Option<Work> {
-        self.update_backoffs(&state.history, local.now);
-        let mut ready = state.due_tasks(local.volume);
+    fn choose(
+        &mut self,
+        life_cycle: &LifeCycle,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+        local: &Local,
+    ) -> Option<Work> {
+        self.update_backoffs(&life_cycle.history, local.now);
+        let mut ready = life_cycle.due_tasks(local.volume, log, holds);
         ready.retain(|work| {
-            let backoff = state.range_of(*work).and_then(|range| self.failures.get(&range.after));
+            let backoff = life_cycle.range_of(*work).and_then(|range| self.failures.get(&range.after));
             backoff.is_none_or(|backoff| local.now >= backoff.until)
         });
         // Seals and rewrites alternate, so that neither starves.

@@ -122,7 +122,8 @@ impl SystemState {
         }
         append.check_limits(&self.settings.limits)?;
         let has_fields = append.has_fields();
-        let timers = if has_fields { Some(self.timers_with(&append.entries)?) } else { None };
+        let timers =
+            if has_fields { Some(self.clock.timers_with(tail.next(), &append.entries)?) } else { None };
         let withdrawn =
             append.withdrawal().map(|withdrawal| self.check_withdrawal(withdrawal)).transpose()?;
         if has_fields && append.entries.iter().any(|entry| entry.system_kind().is_some()) {
@@ -135,7 +136,7 @@ impl SystemState {
             self.queues.note_required(&preconditions.queues, tail.next());
         }
         if let Some(timers) = timers {
-            self.timers = timers;
+            self.clock.note_appended(timers);
         }
         if let Some((withdrawal, pending)) = append.withdrawal().zip(withdrawn) {
             self.queues.withdraw(withdrawal, &pending, self.due_end());
@@ -196,11 +197,10 @@ impl SystemState {
         inject!(OnlyFirstEntryInWindow, count = 1);
         for (index, entry) in (first.0..).map(Index).zip(entries).take(count) {
             self.conflicts.add(index, entry, self.hasher, self.settings.conflict_window);
-            self.history.removals.has_streams |= entry.has_tags();
-            self.history.removals.has_types |= entry.has_type();
+            self.life_cycle.note_entry(entry);
             self.machines.note_entry(index, entry);
             if entry.is_transient() {
-                self.note_transient_entry();
+                self.change_life_cycle(|life_cycle, log, _, _| life_cycle.note_transient_entry(log));
             }
             if entry.key_record().is_some() {
                 self.keys.record(index, self.log_time);
@@ -221,9 +221,9 @@ impl SystemState {
     /// The first job that the append cannot acknowledge, because its receipt is not valid or its entry is deleted.
     pub(crate) fn find_lost_job(&self, append: &Append) -> Result<Option<Index>, Undecided> {
         let Some(ack) = append.ack() else { return Ok(None) };
-        let (lost, last_deletion) = (self.queues.find_lost(ack), self.history.deletions.last);
+        let (lost, last_deletion) = (self.queues.find_lost(ack), self.history().deletions.last);
         // The follow-up of a deletion invalidates the receipts of its jobs.
-        let is_followed = self.history.removals.followed.through >= last_deletion;
+        let is_followed = self.history().removals.followed.through >= last_deletion;
         if lost.is_some() || is_followed || ack.receipts.iter().all(|job| job.index > last_deletion) {
             return Ok(lost);
         }

@@ -5,8 +5,9 @@
 
 use super::parts::{AgeRecords, Content, DeletionRecords, Part, Position, TimerRecords, Watermarks};
 use crate::features::membership::Genesis;
-use crate::life_cycle::Trimming;
+use crate::features::timers::DueClock;
 use crate::life_cycle::history::HistoryFile;
+use crate::life_cycle::{LifeCycle, LifeCycleParts};
 use crate::model::conflicts::ConflictWindow;
 use crate::model::encoding::DecodeError;
 use crate::model::terms::TermHasher;
@@ -55,13 +56,19 @@ pub struct SealedEntries {
 #[derive(Debug)]
 pub struct Assembly {
     state: SystemState,
+    /// The life cycle of `state`, until all its parts are there.
+    life_cycle: LifeCycleParts,
     added: Vec<Discriminant<Content>>,
 }
 
 impl Assembly {
     /// Begins with the state of a new log.
     pub fn new(genesis: &Genesis, hasher: TermHasher) -> Assembly {
-        Assembly { state: SystemState { hasher, ..SystemState::new(genesis) }, added: Vec::new() }
+        Assembly {
+            state: SystemState { hasher, ..SystemState::new(genesis) },
+            life_cycle: LifeCycleParts::default(),
+            added: Vec::new(),
+        }
     }
 
     /// Adds a part.
@@ -73,7 +80,7 @@ impl Assembly {
             return Err(AssemblyError::RepeatedPart);
         }
         self.added.push(discriminant(&content));
-        let state = &mut self.state;
+        let (state, life_cycle) = (&mut self.state, &mut self.life_cycle);
         match content {
             Content::Position(Position {
                 last_index,
@@ -87,30 +94,30 @@ impl Assembly {
                 (state.log_time, state.entry_time, state.recoveries) = (log_time, entry_time, recoveries);
             }
             Content::Settings(settings) => state.settings = settings,
-            Content::Rules(rules) => state.history.rules = rules,
+            Content::Rules(rules) => life_cycle.history.rules = rules,
             Content::Ages(AgeRecords { entries, timeline, overhead }) => {
-                (state.ages, state.timeline, state.overhead) = (entries, timeline, overhead);
+                (life_cycle.ages, life_cycle.timeline, life_cycle.overhead) = (entries, timeline, overhead);
             }
-            Content::Removals(removals) => state.history.removals = removals,
+            Content::Removals(removals) => life_cycle.history.removals = removals,
             Content::Watermarks(Watermarks {
                 last_expired_by_default,
                 last_changed,
                 change_count,
                 purged_through,
             }) => {
-                let manifest = Arc::make_mut(&mut state.history.manifest);
+                let manifest = Arc::make_mut(&mut life_cycle.history.manifest);
                 (manifest.last_expired_by_default, manifest.last_changed) =
                     (last_expired_by_default, last_changed);
                 (manifest.change_count, manifest.purged_through) = (change_count, purged_through);
             }
             Content::Deletions(DeletionRecords { progress, boundaries, shares }) => {
-                (state.history.deletions, state.history.purge_boundaries) = (progress, boundaries);
-                state.deletion_shares = shares;
+                (life_cycle.history.deletions, life_cycle.history.purge_boundaries) = (progress, boundaries);
+                life_cycle.deletion_shares = shares;
             }
             Content::Sessions(sessions) => state.sessions = sessions,
             Content::Keys(keys) => state.keys = keys,
             Content::Timers(TimerRecords { due_clock, summary, released }) => {
-                (state.due_clock, state.timers, state.released_timers) = (due_clock, summary, released);
+                state.clock = DueClock::new(due_clock, summary, released);
             }
             Content::Queues(queues) => state.queues = queues,
             Content::Schedules(schedules) => state.schedules = schedules,
@@ -118,7 +125,7 @@ impl Assembly {
             Content::Consumers(consumers) => state.consumers = consumers,
             Content::Checkpoints(checkpoints) => state.checkpoints = checkpoints,
             Content::Machines(machines) => state.machines = machines,
-            Content::HoldLimits(limits) => state.hold_limits = limits,
+            Content::HoldLimits(limits) => life_cycle.hold_limits = limits,
             Content::SpecRecord(record) => state.provenance.record = record,
         }
         Ok(())
@@ -129,7 +136,7 @@ impl Assembly {
     /// # Errors
     /// If the state violates an invariant, or does not fit the entries.
     pub fn finish(self, entries: SealedEntries) -> Result<SystemState, AssemblyError> {
-        let mut state = self.state;
+        let mut state = SystemState { life_cycle: LifeCycle::from_parts(self.life_cycle), ..self.state };
         check_complete(&state, &entries)?;
         state.conflicts = ConflictWindow::after(state.last_index);
         state.applied = state.applied.next();
@@ -142,21 +149,10 @@ impl Assembly {
         let mut state = SystemState::decode(state.encode()).map_err(AssemblyError::Bounds)?;
 
         let point = state.end_point();
-        state.trimming = Trimming { base: point, points: Vec::new() };
-        state.history.sealed_point = point;
-        let manifest = Arc::make_mut(&mut state.history.manifest);
-        manifest.sealed_through = point.index;
-        for mut file in entries.files {
-            manifest.version += 1;
-            file.version = manifest.version;
-            manifest.files.push(file);
-        }
+        state.life_cycle.list_imported_files(entries.files, point);
         state.check_invariants().map_err(AssemblyError::Violation)?;
 
-        state.timeline.add(point);
-        state
-            .overhead
-            .add_point(point.slot, &state.timeline.points().iter().map(|point| point.slot).collect());
+        state.life_cycle.finish_import(point);
         state.keys.note_snapshot_point();
         state.keys.note_trim(point.index);
         Ok(state)
@@ -170,7 +166,7 @@ fn check_complete(state: &SystemState, entries: &SealedEntries) -> Result<(), As
         return Err(AssemblyError::BeyondEnd { found, last: state.last_index });
     }
     let missing = if found < state.last_index { state.last_index } else { entries.last_gap };
-    if missing > state.history.manifest.last_changed {
+    if missing > state.history().manifest.last_changed {
         return Err(AssemblyError::MissingEntry(missing));
     }
     Ok(())

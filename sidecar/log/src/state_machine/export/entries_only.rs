@@ -2,13 +2,11 @@
 
 use super::parts::{Part, parts_of};
 use crate::features::membership::Genesis;
-use crate::life_cycle::retention::Gap;
 use crate::model::entry::{Entry, LogEntry, SystemEntryKind};
 use crate::model::limits;
 use crate::model::terms::TermHasher;
 use crate::state_machine::{SLOT_OVERHEAD_BYTES, SystemState};
 use crate::types::{Index, Time};
-use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::slice;
 use core::time::Duration;
@@ -122,15 +120,13 @@ impl EntriesOnly {
         let state = &mut self.state;
         state.applied = state.applied.next();
         state.stored_bytes += SLOT_OVERHEAD_BYTES;
-        state.ages.record(state.last_index, state.log_time);
-        state.timeline.add(state.end_point());
+        state.life_cycle.note_imported_span(state.end_point());
         self.span = None;
     }
 
-    /// Records that the entry at `index` is not as it was appended. Readers accept that, but a state machine cannot replay it.
     fn note_change(&mut self, index: Index) {
-        self.state.note_removal(index, Index(0));
-        Arc::make_mut(&mut self.state.history.removals.gaps).add_to_all(Gap::changed(index));
+        self.state
+            .change_life_cycle(|life_cycle, _, _, effects| life_cycle.note_imported_change(index, effects));
     }
 
     fn note_entry(&mut self, index: Index, entry: &Entry) -> Result<(), EntryError> {
@@ -143,7 +139,9 @@ impl EntriesOnly {
             None => {}
         }
         // The due clock has not started, so it has passed no timer, and this cannot fail.
-        self.state.timers = self.state.timers_with(entries).unwrap_or(self.state.timers);
+        if let Ok(timers) = self.state.clock.timers_with(index, entries) {
+            self.state.clock.note_appended(timers);
+        }
         self.state.index_entries(index, entries);
         self.state.stored_bytes += entry.size() as u64;
         Ok(())

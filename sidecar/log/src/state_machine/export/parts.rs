@@ -9,10 +9,10 @@ use crate::features::provenance::{Provenance, SpecRecord};
 use crate::features::queues::Queues;
 use crate::features::schedules::Schedules;
 use crate::features::sessions::Sessions;
-use crate::life_cycle::HoldLimits;
 use crate::life_cycle::deletion::{Boundary, DeletionShares};
 use crate::life_cycle::history::{Deletions, History, Manifest};
 use crate::life_cycle::retention::{Ages, Overhead, Removals, Rules, Timeline};
+use crate::life_cycle::{HoldLimits, LifeCycleParts};
 use crate::model::checkpoint::Checkpoint;
 use crate::model::timers::Timers;
 use crate::state_machine::SystemState;
@@ -140,14 +140,14 @@ impl Export {
         mut state: SystemState,
         has_checkpoint: impl Fn(&Checkpoint) -> bool,
     ) -> Result<Export, ExportError> {
-        let removals = &state.history.removals;
+        let removals = &state.history().removals;
         if removals.followed.through < removals.last_erasure {
             return Err(ExportError::UnfinishedErasure(removals.last_erasure));
         }
         let names: Vec<String> = state.checkpoints.by_name().map(|(name, _)| name.into()).collect();
         for name in names {
             let erasure = state.last_erasure_for(&name);
-            let is_purged = erasure <= state.history.manifest.purged_through;
+            let is_purged = erasure <= state.history().manifest.purged_through;
             if !is_purged && state.checkpoints.usable(&name, erasure).is_empty() {
                 return Err(ExportError::ErasedCheckpoint { name, erasure });
             }
@@ -181,9 +181,7 @@ pub(super) fn parts_of(state: SystemState) -> Vec<Part> {
         stored_bytes,
         log_time,
         entry_time,
-        due_clock,
-        timers,
-        released_timers,
+        clock,
         settings,
         recoveries,
         sessions,
@@ -193,34 +191,42 @@ pub(super) fn parts_of(state: SystemState) -> Vec<Part> {
         schedules,
         consumers,
         checkpoints,
-        timeline,
-        ages,
-        history,
-        deletion_shares,
-        overhead,
-        hold_limits,
+        life_cycle,
         machines,
         provenance: Provenance { record, succession: _ },
         // The header has the key, because the entries are indexed with it.
         hasher: _,
         // The members' indexes have the same terms.
         conflicts: _,
-        // These describe the members, the slots and the archive of the old log.
+        // These describe the members, the slots and the successors of the old log.
         configurations: _,
         leaders: _,
-        trimming: _,
         chain: _,
-        archive: _,
         demotions: _,
-        copies: _,
     } = state;
+    let LifeCycleParts {
+        history,
+        timeline,
+        ages,
+        overhead,
+        deletion_shares,
+        hold_limits,
+        // These describe the slots, the archive and the copies of the old log.
+        trimming: _,
+        archive: _,
+        copies: _,
+    } = life_cycle.into_parts();
     let contents = [
         Content::Position(Position { last_index, slot, stored_bytes, log_time, entry_time, recoveries }),
         Content::Settings(settings),
         Content::Ages(AgeRecords { entries: ages, timeline, overhead }),
         Content::Sessions(sessions),
         Content::Keys(keys),
-        Content::Timers(TimerRecords { due_clock, summary: timers, released: released_timers }),
+        Content::Timers(TimerRecords {
+            due_clock: clock.reached(),
+            summary: clock.timers(),
+            released: clock.released().clone(),
+        }),
         Content::Queues(queues),
         Content::Schedules(schedules),
         Content::Locks(locks),

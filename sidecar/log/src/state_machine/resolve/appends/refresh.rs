@@ -32,7 +32,7 @@ impl SystemState {
         };
         let (Ok(conflict), Ok(further)) = (conflict, further) else { return false };
         append.set_check(IndexCheck {
-            change_count: self.history.change_count(),
+            change_count: self.history().change_count(),
             through: self.last_index,
             conflict,
         });
