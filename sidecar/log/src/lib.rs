@@ -1,10 +1,25 @@
 //! The data model of Synod's log: entries, queries, and the replicated state that the chosen values change.
 //!
-//! This crate says what a slot contains and what applying it does; `synod-paxos` decides which value a slot gets. Like that
-//! crate, it has no clock, files, threads, randomness or hash maps.
+//! This crate says what a slot contains and what applying it does; `synod-paxos` decides which value a slot gets. Like that crate, it
+//! has no clock, files, threads, randomness or hash maps.
 //!
-//! Each feature is a module. In a folder, `command` has what is proposed, `resolve` what a member searches for before that, `apply`
-//! what every member does with it, and `invariants` what must hold afterwards.
+//! # Layers
+//!
+//! The source is cut into layers, so that each feature can be read alone. A feature keeps its state private, has its own commands,
+//! errors and invariants, and gets the few values that it needs as arguments. A rule that concerns two features is in the state
+//! machine, which is the only layer that knows [`SystemState`]. `tests/repository/tests/layers.rs` checks the last column.
+//!
+//! | folder | content | may use |
+//! |---|---|---|
+//! | `state_machine` | the whole state, the dispatch of commands, the steps of an append, and the searches before a proposal | all below |
+//! | `reads` | what a read returns once entries have expired or were deleted; it changes no state | `life_cycle`, `model` |
+//! | `life_cycle` | history, retention and deletion, which get the holds of the features and return side effects | `model` |
+//! | `features` | a folder for each feature, such as `locks` or `queues` | `model`, and no other feature |
+//! | `model` | entries, queries, terms, limits, encoding primitives, and the context of an operation | nothing |
+//!
+//! # Public modules
+//!
+//! Other crates import by topic and not by layer. `exports.rs` assembles the topics that span several layers.
 //!
 //! | module | content |
 //! |---|---|

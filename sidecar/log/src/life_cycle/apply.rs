@@ -91,7 +91,7 @@ impl LifeCycle {
     }
 
     /// Records that entries were removed or changed, of which `last_changed` is the last; 0 for none.
-    pub(crate) fn note_removal(
+    pub(super) fn note_removal(
         &mut self,
         last_changed: Index,
         last_expired_by_default: Index,

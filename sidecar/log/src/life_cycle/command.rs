@@ -106,7 +106,7 @@ pub enum HistoryOperation {
         /// As for `Archived`.
         #[n(0)]
         destination: u64,
-        /// See [`Deletions::archive_purged`](super::state::Deletions::archive_purged).
+        /// See [`Deletions::archive_purged`](crate::history::Deletions::archive_purged).
         #[n(1)]
         through: Index,
     },
@@ -131,13 +131,13 @@ pub enum HistoryOperation {
     /// A step of the leader's follow-up work that needs no markers.
     #[n(13)]
     FollowUp(#[n(0)] FollowUp),
-    /// Changes the settings of [`Tiering`](super::state::Tiering).
+    /// Changes the settings of [`Tiering`](crate::history::Tiering).
     #[n(14)]
     SetTiering {
         /// Turning it off begins a recall.
         #[n(0)]
         is_enabled: bool,
-        /// See [`Tiering::local_bytes`](super::state::Tiering::local_bytes).
+        /// See [`Tiering::local_bytes`](crate::history::Tiering::local_bytes).
         #[n(1)]
         local_bytes: Option<u64>,
     },

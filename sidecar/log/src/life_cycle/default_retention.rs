@@ -14,7 +14,7 @@ impl LifeCycle {
     }
 
     /// The end of the log, without what retention does not count after `point`.
-    pub(crate) fn counted_end(&self, point: &SnapshotPoint, log: &LogView<'_>) -> SnapshotPoint {
+    fn counted_end(&self, point: &SnapshotPoint, log: &LogView<'_>) -> SnapshotPoint {
         self.overhead.discount(point, log.end_point())
     }
 
@@ -29,7 +29,7 @@ impl LifeCycle {
     }
 
     /// The default retention, times a factor, keeps the entries after this index.
-    pub(crate) fn default_cutoff(&self, times: u32, log: &LogView<'_>) -> Index {
+    pub(super) fn default_cutoff(&self, times: u32, log: &LogView<'_>) -> Index {
         self.timeline.last_index(|point| self.exceeds_retention(point, times, log))
     }
 

@@ -43,8 +43,8 @@ impl LifeCycle {
         index <= self.age_cutoff(log.settings.deduplication_window, log)
     }
 
-    /// The floors without what has expired within the [removal delay](super::Rules::removal_delay).
-    pub(crate) fn delayed_floors(&self, log: &LogView<'_>) -> Floors {
+    /// The floors without what has expired within the [removal delay](super::retention::Rules::removal_delay).
+    pub(super) fn delayed_floors(&self, log: &LogView<'_>) -> Floors {
         let mut floors = Floors::clone(&self.history.removals.floors);
         let delay = self.history.rules.removal_delay();
         for floor in floors.types.values_mut().chain(floors.categories.values_mut()) {
@@ -59,7 +59,7 @@ impl LifeCycle {
     }
 
     /// The entries up to this index are older than the removal delay.
-    pub(crate) fn settled_index(&self, log: &LogView<'_>) -> Index {
+    pub(super) fn settled_index(&self, log: &LogView<'_>) -> Index {
         self.age_cutoff(self.history.rules.removal_delay(), log)
     }
 
@@ -120,7 +120,7 @@ impl LifeCycle {
     }
 
     /// Every entry up to this index that has reached its `maxAge` is below its floor, so a task can drop it.
-    pub(crate) fn floors_current_through(&self, log: &LogView<'_>) -> Index {
+    pub(super) fn floors_current_through(&self, log: &LogView<'_>) -> Index {
         let floors = &self.history.removals.floors;
         let all = floors.types.values().chain(floors.categories.values());
         let late = all.filter(|floor| floor.index < self.floor_target(floor, log));

@@ -88,7 +88,7 @@ impl LifeCycle {
         Ok(())
     }
 
-    pub(crate) fn check_reports(
+    fn check_reports(
         &self,
         checked: Index,
         reports: &[Entry],

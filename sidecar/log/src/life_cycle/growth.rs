@@ -78,7 +78,7 @@ impl LifeCycle {
     }
 
     /// Does what deletions imply and apply can do by itself, before they are counted.
-    pub(crate) fn begin_follow_up(&mut self, entries: &[Entry], log: &LogView<'_>, holds: &impl Holds) {
+    fn begin_follow_up(&mut self, entries: &[Entry], log: &LogView<'_>, holds: &impl Holds) {
         let mut is_idle = !self.has_unfollowed_deletions() && holds.queues().next().is_none();
         for (index, entry) in (log.last_index.next().0..).map(Index).zip(entries) {
             match entry.system_kind() {

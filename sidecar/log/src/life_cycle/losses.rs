@@ -13,7 +13,7 @@ use alloc::vec::Vec;
 
 impl LifeCycle {
     /// Records a loss, before the manifest's watermarks rise. Nothing tells which streams had entries there, so it concerns all.
-    pub(crate) fn note_loss<H: Holds>(
+    pub(super) fn note_loss<H: Holds>(
         &mut self,
         range: Range,
         log: &LogView<'_>,
@@ -57,7 +57,7 @@ impl LifeCycle {
         self.history.manifest.min_reader_position()
     }
 
-    pub(crate) fn accept_loss(&mut self, loss: &AcceptedLoss, log: &LogView<'_>) {
+    pub(super) fn accept_loss(&mut self, loss: &AcceptedLoss, log: &LogView<'_>) {
         let gaps = Arc::make_mut(&mut self.history.removals.gaps);
         let types = loss.types.iter().map(|name| log.hasher.event_type(name));
         for name in types.chain(loss.categories.iter().map(|name| log.hasher.category(name))) {
@@ -70,7 +70,7 @@ impl LifeCycle {
     }
 
     /// Gives up lost files.
-    pub(crate) fn abandon(
+    pub(super) fn abandon(
         &mut self,
         range: Range,
         log: &LogView<'_>,

@@ -1,4 +1,30 @@
-//! The life cycle of entries: history, retention and deletion.
+//! The life cycle of entries: how they are sealed into files, expire, are deleted, and finally leave every disk (docs:
+//! design/retention.md).
+//!
+//! History, retention and deletion are one mechanism. An entry is first hidden, by a floor or by a tombstone, and its bytes leave
+//! later, when a task rewrites its file or a trim drops its slot. Consumers, checkpoints, queues and the archive may hold it back
+//! meanwhile. The life cycle knows none of the features. It is given what it needs, and returns what they must learn:
+//!
+//! ```text
+//!   LogView: position, clocks, settings --+
+//!                                         +--> LifeCycle --> SideEffects: what was removed, for the features
+//!   Holds: who still needs which entries -+
+//! ```
+//!
+//! The three folders `history`, `retention` and `deletion` have the data and the pure algorithms. The other files have the decisions of
+//! [`LifeCycle`], which combine them:
+//!
+//! | file | content |
+//! |---|---|
+//! | `command`, `apply` | the operations on history, and their dispatch |
+//! | `growth` | what is recorded of appended entries |
+//! | `policy`, `default_retention`, `expiry` | the rules, and what has expired by them |
+//! | `follow_up` | the leader's steps that raise floors and follow up on deletions |
+//! | `holds` | who keeps entries from being removed, and for how long |
+//! | `snapshot_points`, `trimming` | when slots may be dropped |
+//! | `tasks`, `tiering` | when files are written, replaced and evicted |
+//! | `purge`, `losses` | how deleted bytes leave, and what happens when files are lost |
+//! | `import`, `parts`, `invariants` | how the state is built, stored and checked |
 
 mod apply;
 mod command;

@@ -13,7 +13,7 @@ use crate::types::{Index, Time};
 use alloc::sync::Arc;
 
 impl LifeCycle {
-    pub(crate) fn set_policy(&mut self, policy: Policy, log: &LogView<'_>) -> Result<(), CommandError> {
+    pub(super) fn set_policy(&mut self, policy: Policy, log: &LogView<'_>) -> Result<(), CommandError> {
         self.check_room_for_floors(&policy)?;
         let rules = Arc::make_mut(&mut self.history.rules);
         let policy = rules.configure(policy);
@@ -31,7 +31,7 @@ impl LifeCycle {
     }
 
     /// A floor outlives its rule, so a long series of rules for different names could grow the state without a bound.
-    pub(crate) fn check_room_for_floors(&self, policy: &Policy) -> Result<(), CommandError> {
+    fn check_room_for_floors(&self, policy: &Policy) -> Result<(), CommandError> {
         let mut rules = Rules::clone(&self.history.rules);
         rules.policy.rules.extend_from_slice(&policy.rules);
         let mut floors = Floors::clone(&self.history.removals.floors);
@@ -96,7 +96,7 @@ impl LifeCycle {
     }
 
     /// Brings the floors and the gaps in line with the rules in force.
-    pub(crate) fn follow_rules(&mut self, log: &LogView<'_>) {
+    pub(super) fn follow_rules(&mut self, log: &LogView<'_>) {
         let history = &mut self.history;
         let before = history.removals.floors.clone();
         let floors = Arc::make_mut(&mut history.removals.floors);

@@ -71,7 +71,7 @@ impl LifeCycle {
     }
 
     /// Below its format level all waiting deletions are one cohort, so that a purge takes them all.
-    pub(crate) fn close_cohort_if_due(&mut self, log: &LogView<'_>) {
+    pub(super) fn close_cohort_if_due(&mut self, log: &LogView<'_>) {
         if log.settings.format_level < Settings::PARTIAL_PURGE_LEVEL
             || !self.cohorts(log).is_some_and(|cohorts| cohorts.is_newest_closed())
         {
@@ -86,7 +86,7 @@ impl LifeCycle {
 
     /// Starts a purge of all deletions so far, which may begin its sweep after `delay`. A purge in progress starts over if there
     /// are newer deletions, because the files that it has passed may have their entries.
-    pub(crate) fn start_purge(&mut self, delay: Duration, log: &LogView<'_>) {
+    pub(super) fn start_purge(&mut self, delay: Duration, log: &LogView<'_>) {
         let deletions = &mut self.history.deletions;
         let not_before = log_time_after(log.log_time, delay);
         if let Some(since) = deletions.waiting_since.take() {
@@ -142,13 +142,13 @@ impl LifeCycle {
     }
 
     /// The log time until the next purge starts by itself. An eighth of the deadline is left for the work.
-    pub(crate) fn time_to_purge(&self, log: &LogView<'_>) -> Option<Duration> {
+    fn time_to_purge(&self, log: &LogView<'_>) -> Option<Duration> {
         let waited = log.log_time.minus(self.history.deletions.waiting_since?);
         Some((self.history.rules.policy.purge_within / 8 * 7).saturating_sub(waited))
     }
 
     /// The purge in progress, if its delay is over and nothing holds it.
-    pub(crate) fn ready_purge(&self, log: &LogView<'_>, holds: &impl Holds) -> Option<Purge> {
+    pub(super) fn ready_purge(&self, log: &LogView<'_>, holds: &impl Holds) -> Option<Purge> {
         let purge = self.history.deletions.purge?;
         let is_held = purge.target > self.purge_hold(log, holds) || self.awaits_follow_up(&purge);
         (purge.not_before <= log.log_time && !is_held).then_some(purge)
@@ -161,7 +161,7 @@ impl LifeCycle {
     }
 
     /// Moves deletions on through the stages of their purge, as far as that needs no task.
-    pub(crate) fn advance_purge(&mut self, log: &LogView<'_>, holds: &impl Holds, effects: &mut SideEffects) {
+    pub(super) fn advance_purge(&mut self, log: &LogView<'_>, holds: &impl Holds, effects: &mut SideEffects) {
         if self.is_purge_due(log) {
             self.start_automatic_purge(log, holds);
         }

@@ -58,7 +58,7 @@ impl LifeCycle {
     }
 
     /// The default retention removes entries from one point to the next, so the points' distance is its precision.
-    pub(crate) fn does_default_retention_need_point(&self, last: &SnapshotPoint, log: &LogView<'_>) -> bool {
+    fn does_default_retention_need_point(&self, last: &SnapshotPoint, log: &LogView<'_>) -> bool {
         let Retention { entries, bytes, age } = log.settings.retention;
         let step = |limit: u64| (limit / POINTS_PER_RETENTION).max(1);
         let by_entries = entries.is_some_and(|limit| log.last_index.0.minus(last.index.0) >= step(limit));

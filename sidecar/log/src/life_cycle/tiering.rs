@@ -15,7 +15,7 @@ use crate::types::Index;
 use alloc::sync::Arc;
 
 impl LifeCycle {
-    pub(crate) fn set_tiering(&mut self, is_enabled: bool, local_bytes: Option<u64>) {
+    pub(super) fn set_tiering(&mut self, is_enabled: bool, local_bytes: Option<u64>) {
         let tiering = &mut self.history.tiering;
         // A member's report that it has all required bytes means something else after a switch, so it must report again.
         let is_switched = tiering.is_enabled != is_enabled;
@@ -55,7 +55,7 @@ impl LifeCycle {
         files.filter(move |file| file.remote != RemoteCopy::Verified && self.accepts_check(file, &log))
     }
 
-    pub(crate) fn record_check(
+    pub(super) fn record_check(
         &mut self,
         RemoteCheck { destination, version, is_intact }: RemoteCheck,
         log: &LogView<'_>,
@@ -121,7 +121,7 @@ impl LifeCycle {
     }
 
     /// Ends the dependence on the archive, if tiering is off and a quorum has had every byte since.
-    pub(crate) fn finish_recall(&mut self, log: &LogView<'_>) {
+    pub(super) fn finish_recall(&mut self, log: &LogView<'_>) {
         let history = &mut self.history;
         let epoch = history.tiering.epoch;
         inject!(RecallNotAwaited, epoch = 0);

@@ -1,4 +1,5 @@
-//! Trimming: the snapshot points of the log, and the one at which it begins (docs: design/protocol.md, "Snapshots").
+//! Trimming: the snapshot points of the log, the one at which it begins, and when it may begin at a later one (docs:
+//! design/protocol.md, "Snapshots").
 
 use super::LifeCycle;
 use super::holds::Holds;
@@ -102,12 +103,7 @@ impl LifeCycle {
 
     /// A trim past unsealed entries drops them unread, and all files with them. It needs no space for a seal, so it works on a full
     /// disk. But it cannot keep single entries, as rules, streams and timers do.
-    pub(crate) fn may_trim_unsealed(
-        &self,
-        point: &SnapshotPoint,
-        log: &LogView<'_>,
-        holds: &impl Holds,
-    ) -> bool {
+    fn may_trim_unsealed(&self, point: &SnapshotPoint, log: &LogView<'_>, holds: &impl Holds) -> bool {
         let has_rules = !self.history.has_only_default_retention();
         inject!(TrimIgnoresRules, has_rules = false);
         let has_timers = self.has_unfinished_timers(log, holds);
@@ -122,7 +118,7 @@ impl LifeCycle {
 
     /// Records that the slots up to `point` are gone, and so are their unsealed entries. Those have either expired, or were lost in
     /// a recovery or restore.
-    pub(crate) fn note_trim(
+    fn note_trim(
         &mut self,
         point: SnapshotPoint,
         have_expired: bool,

@@ -86,7 +86,7 @@ pub struct StateCheck {
     /// Whether one has taken a tag or the payload from an entry of the stream.
     #[n(1)]
     pub(crate) is_changed: bool,
-    /// The terms of the tombstones that would do so later; at most [`limits::QUERY_TERMS`].
+    /// The terms of the tombstones that would do so later; at most [`limits::QUERY_TERMS`](crate::limits::QUERY_TERMS).
     #[n(2)]
     pub(crate) tombstones: Vec<TermHash>,
 }

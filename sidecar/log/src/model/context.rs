@@ -14,7 +14,7 @@ pub(crate) struct Context {
     /// Log time.
     pub(crate) now: Duration,
     pub(crate) limits: Limits,
-    /// See [`Settings::format_level`].
+    /// See [`Settings::format_level`](crate::Settings::format_level).
     pub(crate) format_level: u32,
     /// See [`Manifest::min_reader_position`](crate::history::Manifest::min_reader_position).
     pub(crate) min_reader_position: Index,
@@ -24,7 +24,7 @@ pub(crate) struct Context {
     pub(crate) archived: Index,
     /// See [`JobFilter::earlier_deletions`](crate::queues::JobFilter::earlier_deletions).
     pub(crate) unfollowed_deletion: Index,
-    /// See [`History::purging_through`].
+    /// Files may have lost what the deletions up to this index hide.
     pub(crate) purging_through: Index,
     pub(crate) last_index: Index,
 }

@@ -1,8 +1,8 @@
-//! Grants, as far as the log knows them: each one's share of the tables, and how long it may hold back retention (docs:
+//! Grants, as far as the log knows them: the owner of an entry or a record, and its share of each table (docs:
 //! reference/remote-access.md, "Quotas").
 //!
-//! Members load the access file at different times, so apply never reads it. A command carries its grant's share, and
-//! the leader replicates the limits of holds.
+//! Members load the access file at different times, so apply never reads it. A command carries its grant's share, and the leader
+//! replicates the limits of holds.
 
 use alloc::string::String;
 use alloc::sync::Arc;

@@ -1,4 +1,17 @@
-//! The model: the words that all other layers share.
+//! The model: the values that several layers must agree on, and that depend on none of them.
+//!
+//! A type belongs here if two features, or a feature and the life cycle, both need it, and if it decides nothing for either. For
+//! example, queues and history files must agree on which entries are jobs, so `jobs` has the filter, while leases are in the feature
+//! `queues`.
+//!
+//! | files | content |
+//! |---|---|
+//! | `entry`, `query`, `terms`, `footprint`, `range` | entries, the queries that select them, and the hashes by which both are indexed |
+//! | `conditions`, `conflicts`, `postings` | what an append may require, and the two indexes in which that is looked up |
+//! | `due`, `timers`, `jobs` | due times, and which entries are the jobs of a queue |
+//! | `checkpoint`, `configuration`, `grants`, `settings` | a saved state, a set of members, a client's share, and the replicated settings |
+//! | `context`, `errors`, `violation` | what a feature is told about the log, and how it reports a rejection or a broken invariant |
+//! | `encoding`, `limits`, `names`, `arithmetic` | the bytes, and the bounds of all input |
 
 pub(crate) mod arithmetic;
 pub(crate) mod checkpoint;

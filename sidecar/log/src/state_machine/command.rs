@@ -1,4 +1,4 @@
-//! A client's command, and the dispatch of its operation to the state machine that owns it.
+//! A client's command, and what can be said of its operation without the state: its size, its bounds and its format level.
 
 use super::appends::Append;
 use super::grants::GrantOperation;

@@ -1,4 +1,4 @@
-//! Where machines meet checkpoints and purges.
+//! Where machines meet checkpoints and the life cycle.
 
 use super::SystemState;
 use super::errors::ApplyError;

@@ -1,20 +1,27 @@
 //! The replicated state machine: what changes when a slot is applied.
 //!
-//! [`SystemState`] is a pure function of the chosen values, so all members that have applied the same prefix hold the
-//! same bytes. A snapshot is this state, encoded at a snapshot point. Each feature of this crate owns a part of it.
+//! [`SystemState`] is a pure function of the chosen values, so all members that have applied the same prefix hold the same bytes. A
+//! snapshot is this state, encoded at a snapshot point. It consists of the features and the life cycle of entries, which do not know
+//! each other. This module passes each operation to its owner, and has every rule that concerns more than one of them.
 //!
 //! | file | content |
 //! |---|---|
-//! | [`value`], `command` | what a slot contains, and which feature applies it |
-//! | `outcome` | replies and errors |
-//! | `levels` | the format level that a value needs |
-//! | `machines` | where machines meet checkpoints and purges |
-//! | `dry_run` | requests that would change nothing |
-//! | `trimming`, `housekeeping` | snapshot points and trims, and when a leader proposes them |
-//! | `chain` | the hash chain by which members detect divergence |
+//! | [`value`], `command`, `levels`, `batch` | what a slot contains, the format level that it needs, and its encoding |
+//! | `dispatch`, `outcome`, `errors` | which feature applies an operation, and the response that its client gets |
+//! | `appends` | the steps of an append, which involve most features |
+//! | `life_cycle`, `follow_up` | what retention sees of the features, and what its removals do to them |
+//! | `clock`, `epochs`, `grants`, `machines` | the other places where features meet |
+//! | `resolve`, `dry_run`, `housekeeping` | what a member looks up before it proposes, and what a leader proposes by itself |
+//! | `parts`, `stored`, [`export`] | the state for readers, as a snapshot, and as text |
+//! | `chain`, `invariants` | how members detect divergence and damage |
 //!
-//! A new operation is a variant in its feature's command, with a new format level. A new feature also needs a variant of
-//! [`Operation`], a field here with a getter in `parts`, a line in `invariants`, and a [`Part`](crate::export::Part) of an export.
+//! A new operation is a variant in its feature's command, with a new format level. A new feature has a folder in `features`, and needs
+//! these here:
+//!
+//! 1. a field of [`SystemState`], with a number in `stored`, a getter in `parts`, a line in `invariants` and a [`Part`](export::Part)
+//!    of an export;
+//! 2. a variant of [`Operation`] in `command`, and its arm in `dispatch`;
+//! 3. the conversions of its replies in `outcome`, and of its errors in `errors`.
 
 pub(crate) mod appends;
 pub(crate) mod batch;

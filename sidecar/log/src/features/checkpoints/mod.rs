@@ -1,4 +1,9 @@
-//! The applications' checkpoints, by name. The log is not trimmed past the newest one of any name.
+//! Checkpoints are the saved states of applications, from which a replica can start without replaying the whole log.
+//!
+//! The bytes of a state are stored outside the log. This table lists the newest few for each name, with their indexes and digests. A
+//! replica needs every entry after its checkpoint exactly as it was appended, so the newest checkpoint of each name holds back both
+//! retention and purges. A checkpoint can be extended to stand for later indexes while its application has had no input, so that an
+//! idle application holds back nothing.
 
 mod command;
 mod error;

@@ -1,4 +1,9 @@
-//! Consumers: named positions in the log, past which it is not trimmed (docs: reference/api.md, "Consumers").
+//! Consumers are named positions in the log, after which entries are kept until their reader has processed them (docs:
+//! reference/api.md, "Consumers").
+//!
+//! A position only moves forward, unless the client seeks, so a delayed request cannot undo progress. A consumer may have a lease in
+//! log time, so that a reader that is gone does not fill the disk. This table only stores the positions: the life cycle of entries
+//! honours them as holds, and reports back if it had to remove an entry ahead of a consumer, which then fails until it seeks.
 
 mod command;
 mod error;

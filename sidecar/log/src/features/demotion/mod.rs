@@ -1,4 +1,5 @@
-//! Demotion: a log stops accepting writes, so that another one can take over (docs: design/backup.md, "Demotion").
+//! Demotion stops a log from accepting writes, so that another one can take over without both being written (docs: design/backup.md,
+//! "Demotion"). This table has the phase and the successor. The state machine asks it before every write.
 //!
 //! ```text
 //!   writable --prepare--> Prepared --commit--> Committed

@@ -1,5 +1,9 @@
-//! What the state records of the idempotency keys in the tag index: enough to keep their entries for the deduplication
-//! window, and to know which keys may have been trimmed (docs: design/appends.md, "Conditions and keys").
+//! Idempotency keys let a client retry an append without a session (docs: design/appends.md, "Conditions and keys").
+//!
+//! A key is stored in the first entry of its append, and members find it there through their tag indexes, so the replicated state has
+//! no table of keys. It only records where the newest keyed entries are. That is enough for two decisions: which entries must stay
+//! because their keys are within the deduplication window, and whether a key is so old that its entry may be gone, in which case a
+//! retry must be rejected.
 
 use crate::model::arithmetic::Minus;
 use crate::model::violation::{Violation, ensure, ensure_le};

@@ -1,4 +1,14 @@
-//! The members of the cluster: the first ones, each change since, and who has led.
+//! Membership says who votes in which slot, and who has led (docs: design/protocol.md, "Configurations").
+//!
+//! The genesis names the first members. Each later change is an entry in the log, and takes effect a fixed number of slots after it is
+//! chosen, so that a leader knows the voters of every slot that it has in flight. The list of recent leaderships gives clients their
+//! fencing epochs, and makes the late batches of a former leader void.
+//!
+//! | file | content |
+//! |---|---|
+//! | `genesis` | the cluster id, the first members and the first settings |
+//! | `configuration` | the changes of the members, and which configuration governs a slot |
+//! | `leaders` | the recent leaderships, and their fencing epochs |
 
 mod configuration;
 mod genesis;

@@ -135,7 +135,7 @@ pub struct Backfill {
     /// The [`revision`](super::queue::Queue::revision) that it is based on.
     #[n(0)]
     pub revision: u64,
-    /// The queue's queries from now on: see [`JobFilter::widened`](super::filter::JobFilter::widened).
+    /// The queue's queries from now on: see `JobFilter::widened`.
     #[n(1)]
     pub versions: Vec<QueryVersion>,
     /// All entries that are jobs by `versions` and were none before, ascending; at most [`limits::SCAN_MATCHES`].

@@ -1,4 +1,9 @@
-//! Work queues: durable consumers with a query and a bounded table of jobs (docs: design/queues.md, "Work queues").
+//! Work queues hand the entries that match a query to workers as jobs, and remember which are finished (docs: design/queues.md, "Work
+//! queues").
+//!
+//! A job stays in the log, and is not copied. A queue has a cursor, and records only for the bounded number of jobs that the cursor has
+//! passed and that are not finished, so a backlog of any length takes no memory. Apply cannot read entries, so each claim carries the
+//! next jobs that its member has found. A worker gets a lease with a receipt, and a job whose lease ends is delivered again.
 //!
 //! ```text
 //!   entry --scan--> Ready --claim--> Leased --ack--> finished

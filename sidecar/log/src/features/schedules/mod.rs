@@ -1,6 +1,8 @@
-//! Schedules: entries that the leader appends by a cron expression (docs: design/state.md, "Schedules").
+//! Schedules are entries that the leader appends by a cron expression (docs: design/state.md, "Schedules").
 //!
-//! [`next_tick`] decides what the leader proposes.
+//! Apply never interprets an expression or a time zone, because members of different versions could disagree on them. It only keeps a
+//! cursor for each schedule, with a revision. The leader computes the next tick, in `state_machine/resolve/ticks.rs`, and proposes an
+//! append that also moves the cursor by compare-and-swap. So each tick is appended at most once, however often the leader changes.
 
 mod apply;
 mod command;

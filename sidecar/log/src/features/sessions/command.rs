@@ -53,7 +53,7 @@ pub enum Identity {
     },
     /// By a key that the client chose.
     Key {
-        /// The key, 1 to [`limits::KEY_BYTES`] bytes.
+        /// The key, 1 to [`limits::KEY_BYTES`](crate::limits::KEY_BYTES) bytes.
         key: Bytes,
         /// An index that the client had seen when it chose the key. With it, a retry after the key's entry
         /// was trimmed is rejected rather than appended again.

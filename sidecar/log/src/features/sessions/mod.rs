@@ -1,5 +1,10 @@
-//! Sessions: the table of outcomes that makes a retried append take effect exactly once (docs:
-//! design/appends.md, "Sessions: exactly once"; Ongaro's thesis, section 6.3).
+//! Sessions make a retried append take effect exactly once (docs: design/appends.md, "Sessions: exactly once"; Ongaro's thesis, section
+//! 6.3).
+//!
+//! A client opens a session, and numbers its appends from 1. The table remembers the outcome of each append until the client confirms
+//! that it has got it, so a retry finds the first outcome instead of appending again. A gap in the numbers is rejected, which keeps
+//! pipelined appends in order. The table is bounded: an idle session expires, and a full one forgets its oldest outcome, after which a
+//! retry of that append is rejected rather than repeated.
 
 mod command;
 mod error;

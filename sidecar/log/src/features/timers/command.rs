@@ -19,7 +19,7 @@ pub enum ClockOperation {
         /// The jiffy at which the search began. A rewind to an earlier one voids the report.
         #[n(0)]
         from: u64,
-        /// See [`Timers::next_jiffy`].
+        /// See [`Timers::next_jiffy`](crate::timers::Timers::next_jiffy).
         #[n(1)]
         until: Option<u64>,
         /// The end of the search. A later timer voids the report.

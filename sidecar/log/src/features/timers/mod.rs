@@ -1,4 +1,10 @@
-//! Timers: entries with a due time, and the replicated clock by which they become due (docs: design/queues.md, "Delayed jobs").
+//! Timers are entries with a due time, and the due clock is the replicated clock by which they become due (docs: design/queues.md,
+//! "Delayed jobs").
+//!
+//! Apply must not read a wall clock, so the leader proposes a time that a majority of the voters has reached, and only while something
+//! waits for it. A log may have any number of timers, so the state has no record for any of them: members find them in their indexes.
+//! The state only has a summary, which says up to which index and time there are timers, and when the leader must next advance the
+//! clock.
 
 mod command;
 

@@ -1,13 +1,14 @@
-//! Deletion: how a stream is deleted or erased, and how its bytes then leave every copy (docs: design/retention.md).
+//! The data of deletion: what a deleted or erased stream hides, and where its bytes may still be (docs: design/retention.md).
+//!
+//! A deletion is an entry, a tombstone, which hides the earlier entries of its stream at once. Removing their bytes is costly, so
+//! deletions are collected, and one purge removes many. `life_cycle/purge.rs` has the stages of that purge.
 //!
 //! | file | content |
 //! |---|---|
-//! | `apply` | the stages of a deletion, up to its purge |
+//! | `tombstones` | what a deletion hides until its purge |
 //! | `cohorts` | which deletions an automatic purge takes |
-//! | `tombstones` | what a deletion hides until then |
-//! | `resolve` | the leader's search for the jobs and streams that it affects |
-//! | `follow_up` | the steps that record the results of the leader's searches |
 //! | `shares` | each grant's part of the pending deletions |
+//! | `follow_up` | the steps that record the results of the leader's searches |
 //! | `copies` | the archives and standbys that may still have erased data |
 
 mod cohorts;

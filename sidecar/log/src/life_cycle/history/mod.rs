@@ -20,7 +20,7 @@
 //! | purge | one sweep of tasks over all files, which removes the bytes that deletions hide |
 //! | log time | the replicated clock of ages and leases; timers use wall-clock *jiffies* instead |
 //!
-//! `schedule` chooses the next task, `execution` runs it at each member, and `commit` changes the manifest once a quorum agrees.
+//! This folder has the manifest and runs a task, in `execution`. `life_cycle/tasks` chooses the next task, and commits its outcome.
 
 mod execution;
 mod filter;

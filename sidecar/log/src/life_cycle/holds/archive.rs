@@ -75,17 +75,17 @@ impl LifeCycle {
     }
 
     /// A report may be about an archive that the log has left since.
-    pub(crate) fn is_current_archive(&self, destination: u64) -> bool {
+    pub(in crate::life_cycle) fn is_current_archive(&self, destination: u64) -> bool {
         self.archive.is_some_and(|hold| hold.destination == destination)
     }
 
     /// Whether the archive has the file, or the log has no archive. Until then, the file must not be replaced.
-    pub(crate) fn is_archived(&self, file: &HistoryFile) -> bool {
+    pub(in crate::life_cycle) fn is_archived(&self, file: &HistoryFile) -> bool {
         inject!(UnarchivedFileReplaced, return true);
         self.archive.is_none() || file.version <= self.history.archived
     }
 
-    pub(crate) fn are_archived(&self, files: &[HistoryFile]) -> bool {
+    pub(in crate::life_cycle) fn are_archived(&self, files: &[HistoryFile]) -> bool {
         files.iter().all(|file| self.is_archived(file))
     }
 }

@@ -1,4 +1,8 @@
-//! How long a grant may hold back retention.
+//! How long a grant may hold back retention (docs: reference/remote-access.md, "Quotas").
+//!
+//! A local client may hold entries indefinitely. A grant can have a *hold limit*, so that one tenant cannot fill the disk of all. With
+//! a retention of 7 days and a limit of 1 day, an entry is *due* after 7 days, and *overdue* after 8: then it is removed although the
+//! tenant needs it.
 
 use super::Holds;
 use super::jobs::JobHolder;
@@ -33,7 +37,7 @@ pub(crate) struct HoldLimit {
 pub struct HoldLimits(#[cbor(n(0), with = "crate::model::encoding::shared")] BTreeMap<GrantName, HoldLimit>);
 
 impl HoldLimits {
-    /// The limits, as [`GrantOperation::SetHoldLimits`] has them.
+    /// The limits, as [`GrantOperation::SetHoldLimits`](crate::grants::GrantOperation::SetHoldLimits) has them.
     pub fn all(&self) -> BTreeMap<GrantName, Duration> {
         self.0.iter().map(|(grant, hold)| (grant.clone(), hold.limit)).collect()
     }
@@ -65,7 +69,7 @@ impl HoldLimits {
 
 impl LifeCycle {
     /// The due snapshot points after `index`, each with the time for which `owner` has held it.
-    pub(crate) fn held_points(
+    fn held_points(
         &self,
         owner: &Owner,
         index: Index,
@@ -78,13 +82,13 @@ impl LifeCycle {
     }
 
     /// For how long `owner` has held the oldest due entries after `index`; `None` if none of them is due.
-    pub(crate) fn hold_duration(&self, owner: &Owner, index: Index, log: &LogView<'_>) -> Option<Duration> {
+    pub(super) fn hold_duration(&self, owner: &Owner, index: Index, log: &LogView<'_>) -> Option<Duration> {
         let (_, duration) = self.held_points(owner, index, log).next()?;
         Some(duration)
     }
 
     /// The index up to which `owner` has held entries for as long as it may.
-    pub(crate) fn overdue_through(&self, owner: &Owner, log: &LogView<'_>) -> Index {
+    pub(super) fn overdue_through(&self, owner: &Owner, log: &LogView<'_>) -> Index {
         let Some(hold) = self.hold_limits.of(owner) else { return Index(0) };
         let overdue = self.held_points(owner, Index(0), log).take_while(|(_, held)| *held >= hold.limit);
         overdue.last().map_or(Index(0), |(point, _)| point)

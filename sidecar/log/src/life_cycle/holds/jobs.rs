@@ -51,21 +51,21 @@ pub(crate) trait JobHolder {
 
 impl LifeCycle {
     /// Whether the queue has lost no job to its grant's hold limit.
-    pub(crate) fn is_queue_intact(&self, queue: &impl JobHolder) -> bool {
+    fn is_queue_intact(&self, queue: &impl JobHolder) -> bool {
         queue.is_intact(self.history.manifest.min_reader_position())
     }
 
     /// The queues that may have unfinished jobs in `range`.
-    pub(crate) fn queue_holds(&self, range: Range, log: &LogView<'_>, holds: &impl Holds) -> Vec<QueueHold> {
+    pub(in crate::life_cycle) fn queue_holds(
+        &self,
+        range: Range,
+        log: &LogView<'_>,
+        holds: &impl Holds,
+    ) -> Vec<QueueHold> {
         holds.queues().filter_map(|queue| self.queue_hold(queue, range, log)).collect()
     }
 
-    pub(crate) fn queue_hold(
-        &self,
-        queue: &impl JobHolder,
-        range: Range,
-        log: &LogView<'_>,
-    ) -> Option<QueueHold> {
+    fn queue_hold(&self, queue: &impl JobHolder, range: Range, log: &LogView<'_>) -> Option<QueueHold> {
         let records = queue.records_in(range);
         let may_have_jobs_without_records = queue.oldest_pending(log.timers) < range.through;
         if records.is_empty() && !may_have_jobs_without_records {
@@ -113,14 +113,14 @@ impl LifeCycle {
     }
 
     /// For how long the queue has held jobs in history files, where the entries around them are removed.
-    pub(crate) fn sealed_job_hold(&self, queue: &impl JobHolder, log: &LogView<'_>) -> Option<Duration> {
+    pub(super) fn sealed_job_hold(&self, queue: &impl JobHolder, log: &LogView<'_>) -> Option<Duration> {
         if !self.is_queue_intact(queue) {
             return None;
         }
         self.ordinary_job_hold(queue, log).max(self.timer_hold(queue, log))
     }
 
-    pub(crate) fn ordinary_job_hold(&self, queue: &impl JobHolder, log: &LogView<'_>) -> Option<Duration> {
+    fn ordinary_job_hold(&self, queue: &impl JobHolder, log: &LogView<'_>) -> Option<Duration> {
         let (trim_limit, scanned) = (queue.trim_limit(), queue.min_cursor().index);
         for file in &self.history.manifest.files {
             let Some(jobs) = file.expiry.held_by_queues else { continue };
@@ -135,7 +135,7 @@ impl LifeCycle {
     }
 
     /// A timer is held from the later of two times: when it became due, and when its entry expired.
-    pub(crate) fn timer_hold(&self, queue: &impl JobHolder, log: &LogView<'_>) -> Option<Duration> {
+    fn timer_hold(&self, queue: &impl JobHolder, log: &LogView<'_>) -> Option<Duration> {
         let lag = self.timer_lag(queue, log)?;
         // The cursor of an idle queue moves in steps, so a small lag does not mean that a timer waits.
         if due::micros(lag) <= due::jiffy_time(2 * TIMER_STEP).0 {
@@ -146,7 +146,7 @@ impl LifeCycle {
     }
 
     /// For how long the oldest timer without a record may have been due, if the queue is a grant's and retention may expire it.
-    pub(crate) fn timer_lag(&self, queue: &impl JobHolder, log: &LogView<'_>) -> Option<Duration> {
+    fn timer_lag(&self, queue: &impl JobHolder, log: &LogView<'_>) -> Option<Duration> {
         let (newest, _) = self.timeline.due_points().last()?;
         if queue.owner().is_none() || newest.index.min(log.timers.last_index) <= queue.filter().start() {
             return None;
@@ -163,7 +163,7 @@ impl LifeCycle {
     }
 
     /// Whether any part of the log may have a timer that must be kept, so that none is dropped unread.
-    pub(crate) fn has_unfinished_timers(&self, log: &LogView<'_>, holds: &impl Holds) -> bool {
+    pub(in crate::life_cycle) fn has_unfinished_timers(&self, log: &LogView<'_>, holds: &impl Holds) -> bool {
         if log.timers.next_jiffy.is_some() {
             return true;
         }

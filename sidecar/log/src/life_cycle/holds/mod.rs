@@ -1,8 +1,15 @@
-//! What each grant holds across the tables, and how that holds back retention (docs: reference/remote-access.md, "Quotas").
+//! Holds: who still needs entries that retention would remove (docs: design/retention.md).
 //!
-//! Consumers, checkpoints and queues *hold* the entries that they still need, even after these have expired. A local client may do
-//! so indefinitely. A grant can have a *hold limit*, so that one tenant cannot fill the disk of all. With a retention of 7 days and
-//! a limit of 1 day, an entry is *due* after 7 days, and *overdue* after 8: then it is removed although the tenant needs it.
+//! Consumers, checkpoints, queues and idempotency keys *hold* the entries that they still need, even after these have expired. The life
+//! cycle sees them only through [`Holds`]. A new kind of hold is a method of that trait, which counts in `trim_limit` to stop trims,
+//! and in `reader_hold` to stop tasks.
+//!
+//! | file | content |
+//! |---|---|
+//! | this one | the trait, and the holds of readers, who need every entry after a position |
+//! | `jobs` | the holds of queues and timers, which need single entries |
+//! | `grants` | the limits after which a remote client's hold ends |
+//! | `archive` | the hold of the archive, which needs every slot and file until it has a copy |
 
 mod archive;
 mod grants;
@@ -55,7 +62,7 @@ impl LifeCycle {
     }
 
     /// Whether a grant's reader or queue at this position has lost its next entry. It cannot continue, so it holds no later entries.
-    pub(crate) fn is_left_behind(&self, owner: &Owner, position: Index) -> bool {
+    fn is_left_behind(&self, owner: &Owner, position: Index) -> bool {
         owner.is_some() && position < self.history.manifest.min_reader_position()
     }
 
@@ -68,7 +75,7 @@ impl LifeCycle {
 
     /// The index after which a consumer or checkpoint holds every entry. That is its position, unless its grant's hold limit has
     /// run out for later entries.
-    pub(crate) fn reader_limit(
+    pub(super) fn reader_limit(
         &self,
         ReaderHold { owner, position, .. }: ReaderHold<'_>,
         log: &LogView<'_>,
@@ -98,7 +105,7 @@ impl LifeCycle {
 
     /// The index after which no deletion is purged. A replica must apply the deleted entries, so checkpoints hold a purge. A
     /// consumer holds only the tombstones, and gets an error if it has missed the entries.
-    pub(crate) fn purge_hold(&self, log: &LogView<'_>, holds: &impl Holds) -> Index {
+    pub(super) fn purge_hold(&self, log: &LogView<'_>, holds: &impl Holds) -> Index {
         let limits = holds.checkpoints().map(|reader| self.reader_limit(reader, log));
         limits.fold(log.last_index, Index::min)
     }

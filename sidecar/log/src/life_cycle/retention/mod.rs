@@ -1,15 +1,15 @@
-//! Retention: which entries expire, and who may hold them back (docs: design/retention.md, "Retention"). [`crate::history`] defines the terms, and
-//! removes the expired entries from its files.
+//! The data of retention: the rules, the ages of entries, and what has expired or is missing (docs: design/retention.md, "Retention").
+//!
+//! An entry does not expire by each member's own reading of its age. The log raises a floor for its type or category, reads hide what
+//! is below the floor, and a task may later drop what is hidden. So all members show the same entries at every index.
+//! [`super::history`] defines the terms.
 //!
 //! | file | content |
 //! |---|---|
 //! | `rules` | the rules in force, and former ones in their grace period |
 //! | `ages`, `timeline`, `overhead` | how old and how large the entries are |
-//! | `resolve` | the leader's search for expired streams |
-//! | `apply` | when that search is due, and what a change of the rules does |
 //! | `floors`, `liveness` | what has expired |
-//! | `holds` | what consumers, checkpoints and queues still need |
-//! | `removals`, `gaps`, `losses` | what readers must know of missing entries |
+//! | `removals`, `gaps` | what readers must know of missing entries |
 //! | `plan` | the preview of a change |
 
 mod ages;

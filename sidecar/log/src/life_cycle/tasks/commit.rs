@@ -55,13 +55,13 @@ fn replace_files(manifest: &mut Manifest, range: Range, mut output: Option<Histo
 
 impl LifeCycle {
     /// The files that make up `range`, if it begins and ends with one.
-    pub(crate) fn whole_files(&self, range: Range) -> Option<&[HistoryFile]> {
+    pub(in crate::life_cycle) fn whole_files(&self, range: Range) -> Option<&[HistoryFile]> {
         let files = self.history.manifest.files_in(range);
         (files.first()?.after == range.after && files.last()?.through == range.through).then_some(files)
     }
 
     /// The range of the work; `None` if it cannot begin. The leader may have chosen it in an earlier state.
-    pub(crate) fn range_of(&self, work: Work) -> Option<Range> {
+    pub(super) fn range_of(&self, work: Work) -> Option<Range> {
         let manifest = &self.history.manifest;
         match work {
             Work::Seal(slot) => {
@@ -79,7 +79,7 @@ impl LifeCycle {
     }
 
     /// Begins a task, unless another is in progress or the work is out of date.
-    pub(crate) fn begin_task(&mut self, work: Work, log: &LogView<'_>, holds: &impl Holds) {
+    pub(in crate::life_cycle) fn begin_task(&mut self, work: Work, log: &LogView<'_>, holds: &impl Holds) {
         if self.history.task.is_some() {
             return;
         }
@@ -155,7 +155,7 @@ impl LifeCycle {
     ///
     /// The state keeps only the digests of outcomes. So only a report that itself has the quorum's outcome can commit, and members
     /// repeat their reports until the task ends.
-    pub(crate) fn record_report(
+    pub(in crate::life_cycle) fn record_report(
         &mut self,
         report: Report,
         log: &LogView<'_>,

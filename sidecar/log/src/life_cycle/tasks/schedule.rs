@@ -244,7 +244,7 @@ impl LifeCycle {
     ///
     /// A rewrite copies the whole file, so it waits until it frees about half of what may expire. Deadlines keep the last few
     /// entries from staying forever. This only schedules the work: the task decides on each entry.
-    pub(crate) fn rewrite_reason(
+    pub(super) fn rewrite_reason(
         &self,
         expiry: &Expiry,
         reader_hold: Index,

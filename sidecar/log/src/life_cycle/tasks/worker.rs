@@ -32,7 +32,7 @@ pub struct Local {
     pub peers: Vec<MemberId>,
     /// The size of its volume in bytes; 0 if that is unknown.
     pub volume: u64,
-    /// The highest [`Deletions::trimmed`](super::state::Deletions::trimmed) for which it has cleared its volume.
+    /// The highest [`Deletions::trimmed`](crate::history::Deletions::trimmed) for which it has cleared its volume.
     pub cleared_through: Index,
     /// By how much its volume is fuller than it should be with tiering, in bytes.
     pub excess_bytes: u64,

@@ -1,4 +1,4 @@
-//! The encoding of an append without its entries, which are in an [`EntryList`](super::EntryList). It is written by hand,
+//! The encoding of an append without its entries, which are in an [`EntryList`](crate::encoding::EntryList). It is written by hand,
 //! because appends are the hot path. The parts that few appends have are derived.
 
 use super::preconditions::{FurtherCondition, Preconditions};

@@ -1,14 +1,16 @@
-//! Appends: how entries get their indexes, exactly once and only if their conditions hold (docs: design/appends.md, "Conditions and keys").
+//! Appends: how entries get their indexes, exactly once and only if their conditions hold (docs: design/appends.md, "Conditions and
+//! keys").
+//!
+//! An append is no feature of its own, because it is where the features meet: it may belong to a session, need a lock, finish or cancel
+//! jobs, advance a schedule and delete streams, all or nothing. So `apply` first asks each feature whether it objects, and changes them
+//! only when none does.
 //!
 //! | file | content |
 //! |---|---|
-//! | `command` | an append and its limits |
-//! | `preconditions` | what must hold for it to take effect |
-//! | `resolve` | the search of older entries, before a member proposes it |
+//! | `command`, `codec` | an append, its limits and its encoding |
+//! | `preconditions`, `checks`, `withdrawals` | what must hold for it to take effect, and what its member has found of that |
 //! | `apply` | what every member does with it |
-//! | `checks` | the decision on conditions and idempotency keys |
-//! | `conflicts` | the terms of the newest entries |
-//! | `keys` | how long idempotency keys are kept |
+//! | `conditions` | the decision on conditions and idempotency keys |
 
 mod apply;
 mod checks;

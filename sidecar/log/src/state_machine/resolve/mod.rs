@@ -1,4 +1,15 @@
 //! What a member looks up in its own log before it proposes an operation.
+//!
+//! Apply never reads entries, so an operation that depends on them carries what its member has found, and apply checks that this is
+//! still current. A search reads the member's own indexes, which may differ between members. So nothing that apply runs may import this
+//! module.
+//!
+//! | file | finds |
+//! |---|---|
+//! | `appends`, `cached_streams` | the conflicts of a condition, and earlier uses of an idempotency key |
+//! | `claims`, `deaths` | where a queue's next jobs are, and the reports of its dead letters |
+//! | `ticks` | the next entry of a schedule |
+//! | `expiry`, `deletions` | the streams that have expired, and the jobs and streams that a deletion affects |
 
 mod appends;
 mod cached_streams;
