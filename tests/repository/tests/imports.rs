@@ -2,9 +2,6 @@
 //!
 //! The modules of each folder are compared: `driver` with `transport`, `server::http` with `server::grpc`. A module and
 //! those inside it are one thing: imports between them do not count. Tests may import anything.
-//!
-//! The log is laid out by feature, and features need each other: an append acknowledges jobs, and cancelling a job is an append. So
-//! in that crate single files are compared instead of folders, and every feature may use the state that it is a part of.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,13 +13,13 @@ use synod_repository::workspace;
 const MIN_IMPORTS: usize = 250;
 
 /// The path of a module below its crate; empty for the crate itself.
-type Module = Vec<String>;
+pub(crate) type Module = Vec<String>;
 
 /// A module's imports: the name that each has there, and its path as written.
-type Imports = Vec<(String, Vec<String>)>;
+pub(crate) type Imports = Vec<(String, Vec<String>)>;
 
 /// Reads every module below `folder`, except tests and programs.
-fn read(folder: &Path, module: &Module, modules: &mut BTreeMap<Module, Imports>) {
+pub(crate) fn read(folder: &Path, module: &Module, modules: &mut BTreeMap<Module, Imports>) {
     for entry in fs::read_dir(folder).expect("a folder can be listed") {
         let path = entry.expect("a folder can be listed").path();
         let name = path.file_stem().expect("a file has a name").to_string_lossy().into_owned();
@@ -43,7 +40,7 @@ fn read(folder: &Path, module: &Module, modules: &mut BTreeMap<Module, Imports>)
 }
 
 /// The imports of a source, and the paths that it writes out.
-fn imports(source: &str) -> Imports {
+pub(crate) fn imports(source: &str) -> Imports {
     let (source, _) = source.split_once("#[cfg(test)]\nmod tests {").unwrap_or((source, ""));
     let lines = source.lines().map(|line| line.split_once("//").map_or(line, |(code, _)| code).trim());
     let code = lines.collect::<Vec<_>>().join("\n");
@@ -98,7 +95,7 @@ fn expand(before: &[String], tree: &str, found: &mut Imports) {
 }
 
 /// The module in which the item at `path`, as `from` writes it, is defined. `None`: it is of another crate.
-fn resolve(
+pub(crate) fn resolve(
     modules: &BTreeMap<Module, Imports>,
     from: &Module,
     path: &[String],
@@ -151,25 +148,6 @@ fn graph(modules: &BTreeMap<Module, Imports>) -> ImportGraph {
     graph
 }
 
-/// As [`graph`], for the log: one folder with all files.
-fn file_graph(modules: &BTreeMap<Module, Imports>) -> ImportGraph {
-    let mut files = BTreeMap::<String, BTreeMap<String, String>>::new();
-    for (from, imports) in modules {
-        for to in imports.iter().filter_map(|(_, path)| resolve(modules, from, path, 0)) {
-            if from.starts_with(&to) || to.starts_with(from) || to == ["state_machine"] {
-                continue;
-            }
-            let (from, to) = (from.join("::"), to.join("::"));
-            let place = format!("{from} imports {to}");
-            // A search reads the member's own index, so members could diverge if apply depended on one.
-            let is_search = |file: &str| file.contains("resolve") || file.starts_with("reads::") || file == "exports";
-            assert!(is_search(&from) || !is_search(&to), "{place}, which searches the log");
-            files.entry(from).or_default().insert(to, place);
-        }
-    }
-    [(Module::new(), files)].into()
-}
-
 /// The imports that lead from a module back to itself, if any.
 fn cycle(folder: &BTreeMap<String, BTreeMap<String, String>>) -> Option<Vec<&str>> {
     for start in folder.keys() {
@@ -206,8 +184,7 @@ fn no_import_cycles() {
     for name in members.lines().filter_map(|line| line.trim().strip_prefix('"')?.strip_suffix("\",")) {
         let mut modules = BTreeMap::new();
         read(&workspace().join(name).join("src"), &Module::new(), &mut modules);
-        let graphs = if name == "sidecar/log" { file_graph(&modules) } else { graph(&modules) };
-        for (folder, graph) in graphs {
+        for (folder, graph) in graph(&modules) {
             count += graph.values().map(BTreeMap::len).sum::<usize>();
             if let Some(way) = cycle(&graph) {
                 let place = [&[format!("{name}/src")], folder.as_slice()].concat().join("/");

@@ -7,5 +7,6 @@ mod figures;
 mod guides;
 mod images;
 mod imports;
+mod layers;
 mod release;
 mod version;
