@@ -32,7 +32,7 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
 /// # Errors
 /// If the text is no duration of whole milliseconds.
 pub fn parse_millis(text: &str) -> Result<u64, DurationError> {
-    let duration = humantime::parse_duration(text.trim()).map_err(|_| DurationError::Malformed)?;
+    let duration = sum_of_terms(text.trim())?;
     // No other unit has a capital letter.
     if text.contains('M') {
         return Err(DurationError::Ambiguous);
@@ -42,6 +42,24 @@ pub fn parse_millis(text: &str) -> Result<u64, DurationError> {
     }
     let millis = u64::try_from(duration.as_millis()).map_err(|_| DurationError::OutOfRange)?;
     if Duration::from_millis(millis) == duration { Ok(millis) } else { Err(DurationError::OutOfRange) }
+}
+
+/// Parses each number with its unit alone, because `humantime` panics if the sum overflows by a carry from the fractions of a second.
+fn sum_of_terms(mut text: &str) -> Result<Duration, DurationError> {
+    let mut sum = Duration::ZERO;
+    loop {
+        let unit = text.find(char::is_alphabetic).unwrap_or(text.len());
+        let end = text[unit..].find(|next: char| next.is_ascii_digit()).map_or(text.len(), |end| unit + end);
+        let term = humantime::parse_duration(text[..end].trim_end()).map_err(|error| match error {
+            humantime::DurationError::NumberOverflow => DurationError::OutOfRange,
+            _ => DurationError::Malformed,
+        })?;
+        sum = sum.checked_add(term).ok_or(DurationError::OutOfRange)?;
+        text = &text[end..];
+        if text.is_empty() {
+            return Ok(sum);
+        }
+    }
 }
 
 /// True if only spaces separate a number from the next one.
@@ -90,7 +108,14 @@ mod tests {
         for text in ["", "5", "m", "-5m", "1H", "7D", "1,5h", "1 30m", "1h30", "01:30:00", "PT15M"] {
             assert_eq!(parse_millis(text), Err(DurationError::Malformed), "{text}");
         }
-        for text in ["1us", "1.5ms", "18446744073709551615s"] {
+        for text in [
+            "1us",
+            "1.5ms",
+            "18446744073709551615s",
+            "99999999999999999999s",
+            "18446744073709551615s 1000ms",
+            "307445734561825860m15s999ms1000us",
+        ] {
             assert_eq!(parse_millis(text), Err(DurationError::OutOfRange), "{text}");
         }
     }
