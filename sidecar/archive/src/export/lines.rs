@@ -2,8 +2,7 @@
 
 use serde::de::DeserializeOwned;
 use std::io::{self, BufRead, Read};
-
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
+use synod_input::text::{line_content, reject_utf16};
 
 /// The lines of a file that are not blank.
 pub(super) struct Lines<R> {
@@ -32,17 +31,17 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// Files that were joined have a byte order mark in the middle, so any line may begin with one.
     fn text(&self) -> &[u8] {
-        self.buffer.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&self.buffer).trim_ascii()
+        line_content(&self.buffer).trim_ascii()
     }
 
     /// The current line, if it begins as an object does and was read to its end; otherwise the cause.
     pub(super) fn object(&self, limit: u64) -> Result<&[u8], String> {
-        let cause = match self.text() {
-            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [b'{', 0, ..] | [0, b'{', ..] => {
-                "the file is in UTF-16: save it as UTF-8"
-            }
+        let text = self.text();
+        reject_utf16(text).map_err(|error| error.to_string())?;
+        let cause = match text {
+            // Without a byte order mark, only the zero beside the brace shows the encoding.
+            [b'{', 0, ..] | [0, b'{', ..] => "the text is UTF-16: save it as UTF-8",
             [b'{', ..] if self.buffer.len() as u64 >= limit => {
                 return Err(format!("it is longer than {} MiB: write one entry a line", limit >> 20));
             }

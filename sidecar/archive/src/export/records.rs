@@ -1,7 +1,8 @@
 //! The kinds of lines in an export.
 
-use serde::de::Error;
+use serde::de::{Error, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::fmt;
 use synod_log::export::{Base64, EntryRecord, Part};
 use synod_log::query::TermHasher;
 use synod_log::{ClusterId, Digest, Index, Time};
@@ -41,6 +42,9 @@ pub(super) struct Header {
     /// No entry before this index remains.
     pub(super) first_index: Index,
     pub(super) hash_key: TermHasher,
+    /// The log has at least this format level. The settings follow the entries, whose files depend on it.
+    #[serde(default)]
+    pub(super) format_level: u32,
 }
 
 /// What every version of the header has, so that a newer format is not reported as an unknown field.
@@ -93,10 +97,25 @@ impl Serialize for TimeText {
 
 impl<'de> Deserialize<'de> for TimeText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<TimeText, D::Error> {
-        let value = serde_json::Value::deserialize(deserializer)?;
-        let time = value.as_str().and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
+        deserializer.deserialize_any(TimeVisitor)
+    }
+}
+
+/// Parses a time in place, without a copy of its text.
+struct TimeVisitor;
+
+const TIME_ADVICE: &str = "write a time from 1970 on with its zone, such as \"2026-12-01T09:30:00Z\"";
+
+impl Visitor<'_> for TimeVisitor {
+    type Value = TimeText;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "a string: {TIME_ADVICE}")
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<TimeText, E> {
+        let time = OffsetDateTime::parse(text, &Rfc3339).ok();
         let micros = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos().div_euclid(1_000)).ok());
-        let advice = "write a time from 1970 on with its zone, such as \"2026-12-01T09:30:00Z\"";
-        micros.map(|micros| TimeText(Time(micros).min(Time::LATEST))).ok_or_else(|| D::Error::custom(advice))
+        micros.map(|micros| TimeText(Time(micros).min(Time::LATEST))).ok_or_else(|| E::custom(TIME_ADVICE))
     }
 }

@@ -57,6 +57,11 @@ pub enum ImportError {
     /// The lines are valid, but contradict each other.
     #[error("the file is inconsistent: {0}")]
     State(AssemblyError),
+    /// The settings have a lower format level than the first line.
+    #[error(
+        "the file is inconsistent: its first line has the format level {0}, and its settings have a lower one"
+    )]
+    FormatLevel(u32),
     /// The state lists a checkpoint whose bytes the file lacks.
     #[error("the bytes of the checkpoint at index {} are missing, or do not have its digest {}", .0.index, .0.digest)]
     Checkpoint(Checkpoint),
@@ -131,6 +136,8 @@ struct Staging<'a> {
     dir: &'a Path,
     renumbers: bool,
     genesis: Genesis,
+    /// The format level for which the entries are sealed.
+    format_level: u32,
     sealer: Sealer,
     assembly: Assembly,
     /// Set if the file has no header.
@@ -162,15 +169,17 @@ impl<'a> Staging<'a> {
         if header.is_some() && options.renumbers {
             return Err(invalid("the state of a whole log refers to its indexes: remove --renumber"));
         }
-        let (hasher, after) = match &header {
-            Some(header) => (header.hash_key, header.first_index.previous()),
-            None => (options.hasher, Index(0)),
-        };
         let genesis = Genesis::new(options.cluster, [(options.member, "import".to_owned())].into());
+        let (hasher, after, format_level) = match &header {
+            Some(header) => (header.hash_key, header.first_index.previous(), header.format_level),
+            None => (options.hasher, Index(0), genesis.settings.format_level),
+        };
+        let sealer = Sealer::new(dir, hasher, after, format_level, options.file_bytes);
         let mut staging = Staging {
             dir,
             renumbers: options.renumbers,
-            sealer: Sealer::new(dir, hasher, after, options.file_bytes).map_err(Rejection::Scratch)?,
+            format_level,
+            sealer: sealer.map_err(Rejection::Scratch)?,
             assembly: Assembly::new(&genesis, hasher),
             entries_only: header.is_none().then(|| EntriesOnly::new(&genesis, hasher, options.now)),
             genesis,
@@ -251,13 +260,17 @@ impl<'a> Staging<'a> {
     }
 
     fn finish(self) -> Result<StagedLog, ImportError> {
-        let Staging { dir, genesis, sealer, mut assembly, entries_only, checkpoints, .. } = self;
+        let Staging { dir, genesis, format_level, sealer, mut assembly, entries_only, checkpoints, .. } =
+            self;
         let is_whole = entries_only.is_none();
         for part in entries_only.into_iter().flat_map(EntriesOnly::into_parts) {
             assembly.add(part).map_err(ImportError::State)?;
         }
         let entries = sealer.finish().map_err(ImportError::Scratch)?;
         let state = assembly.finish(entries).map_err(ImportError::State)?;
+        if state.settings().format_level < format_level {
+            return Err(ImportError::FormatLevel(format_level));
+        }
         for listed in state.checkpoints().states() {
             // An empty checkpoint has no line.
             let (length, hash) =

@@ -47,6 +47,7 @@ impl<W: Write> LogWriter<W> {
             id: Some(id),
             first_index,
             hash_key: state.hasher(),
+            format_level: state.settings().format_level,
         }))?;
         Ok(LogWriter { lines, export, tombstones })
     }
