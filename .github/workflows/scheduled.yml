@@ -31,6 +31,7 @@ jobs:
           - suite NAME=interop
           - suite NAME=install
           - suite NAME=upgrade
+          - suite NAME=migration
           - suite NAME=backup
           - suite NAME=archive
           - suite NAME=streams
@@ -50,7 +51,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # the suites upgrade and e2e build the last release
+          fetch-depth: 0 # the suites upgrade, migration and e2e build earlier releases
           persist-credentials: false
       - uses: ./.github/actions/setup
         with:

@@ -47,12 +47,12 @@ pub enum Error {
         /// The check that fails.
         why: String,
     },
-    /// Version 0.3.0 or earlier wrote the object with this path.
+    /// The object with this path is intact, but has an earlier format.
     #[error(
-        "object {0} was written by Synod 0.3.0 or earlier, whose format this version cannot read: use another location for new backups. \
-         To keep its entries, restore and export them with the program that wrote it (docs/guides/migrate.md)"
+        "object {0} has an unknown format, and is left unchanged: use another location for new backups. An archive of 0.3.0 or \
+         older needs `migration/migrate` (docs/operate/upgrade.md)"
     )]
-    OldFormat(String),
+    UnknownFormat(String),
     /// An object with this path does not exist.
     #[error("object {0} is missing")]
     Missing(String),
@@ -117,7 +117,7 @@ impl Error {
     /// The setting to correct; empty if there is none.
     pub fn field(&self) -> &'static str {
         match self {
-            Error::Store(_) | Error::NoBucket(_) | Error::NoArchive(_) | Error::OldFormat(_) => "url",
+            Error::Store(_) | Error::NoBucket(_) | Error::NoArchive(_) | Error::UnknownFormat(_) => "url",
             Error::Denied(_) => "credentials",
             Error::Config { field, .. } => field,
             Error::Key { .. } | Error::Unencrypted(_) => "encryption",
@@ -141,7 +141,7 @@ impl Error {
             Error::Config { .. } => "InvalidConfig",
             Error::Key { .. } => "KeyUnavailable",
             Error::Damaged { .. } => "ObjectDamaged",
-            Error::OldFormat(_) => "UnsupportedFormat",
+            Error::UnknownFormat(_) => "UnsupportedFormat",
             Error::Missing(_) | Error::Gap(_) => "ArchiveGap",
             Error::Conflict(_) => "ArchiveConflict",
             Error::NoArchive(_) => "NoArchive",
@@ -171,7 +171,7 @@ impl Error {
                 | Error::Missing(_)
                 | Error::Key { .. }
                 | Error::Unencrypted(_)
-                | Error::OldFormat(_)
+                | Error::UnknownFormat(_)
         )
     }
 }

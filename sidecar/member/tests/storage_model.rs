@@ -340,26 +340,19 @@ fn rejections(dir: &Path) -> [StorageError; 2] {
     errors.map(|error| error.expect("the directory is rejected"))
 }
 
-#[test]
-fn an_unknown_format_is_rejected() {
-    for error in rejections(directory_of_format(99).path()) {
-        assert!(matches!(error, StorageError::UnknownFormat { found: 99, .. }), "{error}");
-    }
-}
-
 /// docs: design/storage.md, "Older formats".
 #[test]
-fn directories_of_old_versions_are_rejected() {
+fn an_unknown_format_is_rejected() {
     // The segment of a killed member cannot be read without a repair.
     let killed = tempfile::tempdir().unwrap();
     std::fs::create_dir(killed.path().join(DIRECTORY)).unwrap();
     for name in ["segment-0000000001.redb", "journal-0", "journal-1", "journal-witness"] {
         std::fs::write(killed.path().join(DIRECTORY).join(name), "unreadable").unwrap();
     }
-    for dir in [killed, directory_of_format(2), directory_of_format(7), directory_of_format(8)] {
+    for dir in [killed, directory_of_format(2), directory_of_format(8), directory_of_format(99)] {
         for error in rejections(dir.path()) {
-            assert!(matches!(error, StorageError::OldFormat { .. }), "{error}");
-            assert!(error.to_string().contains("that program's `synod export`"), "{error}");
+            assert!(matches!(error, StorageError::UnknownFormat { .. }), "{error}");
+            assert!(error.to_string().contains("`migration/migrate`"), "{error}");
         }
     }
 }

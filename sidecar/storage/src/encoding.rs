@@ -28,8 +28,7 @@ pub(crate) const SNAPSHOTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::n
 pub(crate) const FETCHED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("fetched");
 
 /// The format of a new segment: the record `format` of the table `meta`. It is the only record without a checksum, so that every
-/// version can read it. Version 0.3.0, its predecessors and development builds wrote the lower numbers (docs: design/compatibility.md, "The
-/// test level").
+/// version can read it. The lower numbers are used up (docs: design/compatibility.md, "The test level").
 pub(crate) const FORMAT: u64 = 9;
 
 /// Names of meta records.

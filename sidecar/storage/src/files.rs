@@ -1,6 +1,7 @@
 //! The file system of a data directory: the operations that the storage needs, and the real implementation.
 
 use crate::StorageError;
+use crate::format;
 use rustix::fs::{AtFlags, Dir, Mode, OFlags, openat, renameat, statvfs, unlinkat};
 use rustix::io::Errno;
 use std::fmt::Debug;
@@ -12,10 +13,6 @@ use synod_descriptors as descriptors;
 
 /// The log's directory inside a data directory. Renaming it moves everything of a member aside at once.
 pub const DIRECTORY: &str = "log";
-/// Paths in a data directory that only version 0.1.0 and its predecessors wrote.
-const OBSOLETE_FILES: [&str; 3] = ["log/journal-0", "log/journal-witness", "synod.redb"];
-/// How the WAL files of versions 0.2.0 and 0.3.0 begin.
-const OBSOLETE_WAL_HEADER: [u8; 16] = *b"synodwal\x01\0\0\0\0\0\0\0";
 /// File that is locked while the directory is open.
 pub(crate) const LOCK: &str = "LOCK";
 
@@ -98,7 +95,7 @@ impl Directory {
     /// Opens `dir`, creates it and its [`DIRECTORY`] if they are missing, and takes the lock.
     pub(crate) fn open(dir: &Path) -> Result<Directory, StorageError> {
         let explain = |error| explain_io_error(dir, error);
-        reject_obsolete(dir)?;
+        format::reject_unknown(dir, &dir.join(DIRECTORY))?;
         std::fs::create_dir_all(dir.join(DIRECTORY)).map_err(explain)?;
         let log = descriptors::wait("the log", || File::open(dir.join(DIRECTORY))).map_err(explain)?;
         let lock = OFlags::RDWR | OFlags::CREATE;
@@ -117,7 +114,7 @@ impl Directory {
     /// Opens `dir` for inspection: creates nothing, and fails if a process has the directory open.
     pub(crate) fn open_read_only(dir: &Path) -> Result<Directory, StorageError> {
         let explain = |error| explain_io_error(dir, error);
-        reject_obsolete(dir)?;
+        format::reject_unknown(dir, &dir.join(DIRECTORY))?;
         let log = none_if_missing(descriptors::wait("the log", || File::open(dir.join(DIRECTORY))))
             .map_err(explain)?;
         // A copy of the segments has no lock file, and no process can have it open.
@@ -142,25 +139,6 @@ impl Directory {
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
         descriptors::wait(name, || open_at(self.log()?, name, flags))
     }
-}
-
-/// Rejects a directory of version 0.3.0 or older by its WAL. The segment of a killed process shows its format only after a repair,
-/// which would write to it.
-fn reject_obsolete(dir: &Path) -> Result<(), StorageError> {
-    let has_obsolete_file = OBSOLETE_FILES.iter().any(|path| dir.join(path).exists());
-    if has_obsolete_file || has_obsolete_wal(dir) {
-        return Err(StorageError::OldFormat { dir: dir.to_owned() });
-    }
-    Ok(())
-}
-
-/// Whether both WAL files have the old header, which damage to one file cannot imitate. The replay reports unreadable files.
-fn has_obsolete_wal(dir: &Path) -> bool {
-    ["wal-0", "wal-1"].iter().all(|name| {
-        let mut header = [0; OBSOLETE_WAL_HEADER.len()];
-        let Ok(file) = File::open(dir.join(DIRECTORY).join(name)) else { return false };
-        file.read_exact_at(&mut header, 0).is_ok() && header == OBSOLETE_WAL_HEADER
-    })
 }
 
 fn open_at(parent: &File, name: &str, flags: OFlags) -> io::Result<File> {

@@ -30,6 +30,7 @@ mod carry;
 mod encoding;
 mod fail_stop;
 mod files;
+mod format;
 mod fuzzing;
 pub mod inodes;
 mod load;
@@ -143,22 +144,16 @@ pub enum StorageError {
         /// The data directory.
         dir: PathBuf,
     },
-    /// An unknown version wrote the directory.
-    #[error("{} has format {found}, this program knows format {known}: use the version that wrote it or a newer one", dir.display())]
+    /// A version with another format wrote the directory.
+    #[error(
+        "{} has an unknown format, with {found}, and is left unchanged: use the version that wrote it or a newer one. A log of \
+         0.3.0 or older needs `migration/migrate` (docs/operate/upgrade.md)", dir.display()
+    )]
     UnknownFormat {
         /// The data directory.
         dir: PathBuf,
-        /// The format on the disk.
-        found: u64,
-        /// The newest format that this program supports.
-        known: u64,
-    },
-    /// Version 0.3.0, an earlier one or an older development build wrote the directory.
-    #[error("{} was written by Synod 0.3.0 or earlier, or by an older development build, whose format this version cannot read. Run the log with the program \
-         that wrote it, or move its entries to a new log with that program's `synod export` (docs/guides/migrate.md)", dir.display())]
-    OldFormat {
-        /// The data directory.
-        dir: PathBuf,
+        /// What shows the format.
+        found: String,
     },
     /// A file of the log cannot be read.
     #[error(

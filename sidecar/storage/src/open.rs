@@ -83,7 +83,7 @@ pub fn open_on(
 
 fn open_directory(dir: &Path) -> Result<Arc<dyn Files>, StorageError> {
     let directory = Directory::open(dir)?;
-    // An old directory with a WAL is already rejected by the WAL's header.
+    // A directory of another format that has a WAL is already rejected by the WAL's header.
     let names = directory.list().map_err(|error| explain_io_error(dir, error))?;
     if !names.iter().any(|name| wal::is_wal_file_name(name)) {
         check_directory_format(&directory)?;

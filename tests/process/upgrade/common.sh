@@ -25,3 +25,25 @@ await() {
     sleep 0.1
   done
 }
+
+# prints PATTERN COMMAND...
+prints() {
+  local output
+  output="$("${@:2}")"
+  grep -qE "$1" <<< "$output" || { echo "\`${*:2}\` printed, instead of $1: $output" >&2; return 1; }
+}
+
+# is_rejected PATTERN COMMAND...
+is_rejected() {
+  local output
+  if output="$("${@:2}" 2>&1)"; then echo "\`${*:2}\` was not rejected: $output" >&2; return 1; fi
+  prints "$1" echo "$output"
+}
+
+# next_job QUEUE TEXT: the queue's next job has this text, and can be acknowledged.
+next_job() {
+  local job
+  job="$(http POST "queues/$1/claim?wait_ms=30000")"
+  prints "\"text\":\"$2\"" echo "$job"
+  prints '"lost":\[\]' http POST "queues/$1/ack?receipts=$(field receipt <<< "$job")"
+}

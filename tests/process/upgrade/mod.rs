@@ -6,8 +6,8 @@
 
 mod applications;
 mod encodings;
+mod migration;
 mod recordings;
-mod unsupported;
 
 use crate::common::{Cluster, Member, stderr, until};
 use crate::torture::load::{Load, Report};

@@ -43,6 +43,8 @@ pub(crate) enum Suite {
     Interop,
     /// A rolling upgrade to the next format level
     Upgrade,
+    /// The migration of logs that 0.1.0, 0.2.0 and 0.3.0 have stored
+    Migration,
     /// Backup and restore with real S3 servers and failing stores
     Backup,
     /// The restore of an archive of a million objects

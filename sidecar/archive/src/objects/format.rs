@@ -19,8 +19,6 @@ use synod_log::limits;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 const MAGIC: [u8; 8] = *b"SYNODAR3";
-/// What version 0.3.0 and its predecessors wrote instead.
-const OLD_MAGICS: [[u8; 8]; 2] = [*b"SYNODAR1", *b"SYNODAR2"];
 /// Largest plain block, in bytes.
 const MAX_BLOCK_BYTES: usize = BLOCK_BYTES + limits::VALUE_BYTES + 4;
 pub(crate) const TAG_BYTES: usize = 16;
@@ -125,8 +123,9 @@ pub(crate) fn open(keys: &Keys, path: &str, object: Bytes, limit: usize) -> Resu
         || Ok((r.array()?, r.text("key id", MAX_ID_BYTES)?, r.array()?, r.array()?, r.u64()?));
     let (magic, id, salt, check, _): ([u8; 8], _, _, _, _) = read_header().map_err(malformed)?;
     let header = encode_header(magic, &id, &salt, check);
-    if OLD_MAGICS.contains(&magic) && object.starts_with(&header) {
-        return Err(Error::OldFormat(path.to_owned()));
+    // An archive of an earlier format is passed over beside others. That of a later one may be the newest, and must not be.
+    if magic < MAGIC && object.starts_with(&header) {
+        return Err(Error::UnknownFormat(path.to_owned()));
     }
     if magic != MAGIC || !object.starts_with(&header) {
         return Err(damaged("its header fails its checksum, or a newer version wrote it".to_owned()));
@@ -168,11 +167,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_of_an_old_version_is_not_taken_for_damage() {
-        for magic in OLD_MAGICS {
+    fn an_object_of_an_earlier_format_is_not_taken_for_damage() {
+        for magic in [*b"SYNODAR0", *b"SYNODAR2"] {
             let object = encode_header(magic, "", &[0; 32], [0; 8]);
             let error = open(&Keys::default(), "genesis", object.into(), 1 << 10).unwrap_err();
-            assert_eq!(error, Error::OldFormat("genesis".to_owned()));
+            assert_eq!(error, Error::UnknownFormat("genesis".to_owned()));
         }
     }
 }

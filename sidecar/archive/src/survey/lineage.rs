@@ -18,7 +18,7 @@ use synod_log::{ClusterId, Slot};
 pub(crate) struct Directory {
     /// Includes an empty listing for each local successor that has archived nothing.
     pub(crate) archives: BTreeMap<ClusterId, Listing>,
-    /// The archives of version 0.3.0 or earlier, which are ignored beside others.
+    /// The archives of an unknown format, which are ignored beside others.
     unsupported: BTreeMap<ClusterId, Error>,
 }
 
@@ -56,7 +56,7 @@ impl Directory {
             }
             let mut listing = previous.remove(&cluster).unwrap_or_default();
             listing.refresh(&repository.archive(cluster)).await?;
-            if let Some(error @ Error::OldFormat(_)) = &listing.liveness.unreadable {
+            if let Some(error @ Error::UnknownFormat(_)) = &listing.liveness.unreadable {
                 next.unsupported.insert(cluster, error.clone());
                 continue;
             }

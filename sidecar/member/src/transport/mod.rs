@@ -306,8 +306,7 @@ mod tests {
         assert_eq!(check(&build_greeting(&identity(2, None))), Ok(MemberId(2)));
         assert!(matches!(check(&build_greeting(&identity(2, Some(8)))), Err(GreetingError::Cluster { .. })));
         assert_eq!(check(&build_greeting(&identity(0, Some(7)))), Err(GreetingError::Malformed));
-        // Versions 0.1.0 to 0.3.0 speak the formats 1 to 3.
-        for found in [1, 2, 3, synod_proto::FORMAT_VERSION + 1] {
+        for found in [synod_proto::FORMAT_VERSION - 1, synod_proto::FORMAT_VERSION + 1] {
             let other = Greeting { format_version: found, ..build_greeting(&identity(2, Some(7))) };
             assert_eq!(check(&other), Err(GreetingError::Format { found }));
         }

@@ -346,12 +346,11 @@ pub(crate) fn read_meta_values(
 }
 
 fn reject_other_format(files: &dyn Files, found: u64) -> Result<(), StorageError> {
-    let dir = files.path().to_owned();
-    match found {
-        FORMAT => Ok(()),
-        1..FORMAT => Err(StorageError::OldFormat { dir }),
-        _ => Err(StorageError::UnknownFormat { dir, found, known: FORMAT }),
+    if found == FORMAT {
+        return Ok(());
     }
+    let found = format!("a segment of format {found} instead of {FORMAT}");
+    Err(StorageError::UnknownFormat { dir: files.path().to_owned(), found })
 }
 
 /// Rejects a directory of another format without writing to it, if its newest segment was closed cleanly. Whatever else is

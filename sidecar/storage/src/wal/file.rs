@@ -6,7 +6,7 @@ use super::witness;
 use crate::StorageError;
 use crate::files::{Files, RandomAccessFile, explain_io_error};
 
-pub(super) const FILE_NAMES: [&str; 2] = ["wal-0", "wal-1"];
+pub(super) const FILE_NAMES: [&str; 2] = crate::format::WAL_FILE_NAMES;
 /// Number of blocks per write when a file is created.
 const FILL_BLOCKS: usize = 256;
 

@@ -9,6 +9,7 @@
 //! Every sector of a file is valid at all times, also one that was never used. A disk writes a sector as a
 //! whole, so a torn write leaves a mix of valid old and new sectors. An invalid sector is damage.
 
+use crate::format::{WAL_MAGIC, WAL_VERSION};
 use std::sync::LazyLock;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -18,8 +19,6 @@ pub(super) const BLOCK: usize = 4 << 10;
 const SECTOR: usize = 512;
 /// Bytes of content in a sector.
 const SECTOR_CONTENT_BYTES: usize = SECTOR - 8;
-const MAGIC: &[u8; 8] = b"synodwal";
-const VERSION: u64 = 2;
 /// Offset of the first record in a file, in bytes: after the header.
 pub(super) const FIRST_RECORD_OFFSET: u64 = BLOCK as u64;
 /// Bytes of a record that fit into one block.
@@ -58,8 +57,8 @@ fn checksum(content: &[u8], file: usize, at: u64) -> [u8; 8] {
 
 /// Returns the content of the header block of file number `file`, which has `length` bytes.
 pub(super) fn header(file: usize, length: u64, key: u64) -> Vec<u8> {
-    let mut content = MAGIC.to_vec();
-    for number in [VERSION, length, file as u64, key] {
+    let mut content = WAL_MAGIC.to_vec();
+    for number in [WAL_VERSION, length, file as u64, key] {
         content.extend_from_slice(&number.to_le_bytes());
     }
     content.resize(BLOCK_CONTENT_BYTES, 0);
