@@ -46,11 +46,11 @@ fn crate_table_equals_the_manifests() {
 }
 
 #[test]
-fn named_files_exist() {
+fn named_paths_exist() {
     let page = read("docs/design/architecture.md");
-    let files: Vec<&str> = page.lines().flat_map(quoted).filter(|word| word.ends_with(".rs")).collect();
-    assert!(files.len() >= 15, "only {files:?} were found");
-    let missing: Vec<_> = files.iter().filter(|file| !workspace().join(file).is_file()).collect();
+    let paths: Vec<&str> = page.lines().flat_map(quoted).filter(|word| word.contains('/')).collect();
+    assert!(paths.len() >= 15, "only {paths:?} were found");
+    let missing: Vec<_> = paths.iter().filter(|path| !workspace().join(path).exists()).collect();
     assert!(missing.is_empty(), "{missing:?} do not exist");
 }
 
