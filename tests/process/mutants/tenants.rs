@@ -68,7 +68,7 @@ pub(super) const MUTANTS: &[Mutant] = &[
     },
     Mutant {
         name: "no-space-kept-for-a-backlog",
-        file: "net/src/runtime/space.rs",
+        file: "member/src/space/mod.rs",
         original: "bytes / BACKLOG_DIVISOR",
         patched: "if ACTIVE { 0 } else { ORIGINAL }",
         killed_by: "bounds::backlog_that_fills_the_disk_is_worked_off",
