@@ -38,7 +38,8 @@ pub(super) async fn write(
     let unchanged = observation.set_hash.as_deref() == Some(hash.as_str());
     // The generation counts every change of the spec, whoever makes it.
     let generation = set.map(|s| s.generation.to_string());
-    let requested = format!("{hash}/{}", observation.observed.generation);
+    let spec_generation = observation.observed.generation.to_string();
+    let requested = format!("{hash}/{spec_generation}");
     let has_slot = set.is_some_and(|s| s.has_rollout_slot);
     if has_slot {
         ctx.rollout_slots.restore(uid);
@@ -49,8 +50,7 @@ pub(super) async fn write(
         ctx.clear_rejection(uid, &key);
         return Ok(SetWrite::Unchanged);
     }
-    object.value["metadata"]["annotations"][ANNOTATION_GENERATION] =
-        Value::String(observation.observed.generation.to_string());
+    object.value["metadata"]["annotations"][ANNOTATION_GENERATION] = json!(spec_generation);
     // Only `set_fallback` changes the strategy.
     object.value["spec"]["updateStrategy"] =
         json!(build::update_strategy(set.is_some_and(|s| s.has_fallback)));
@@ -76,14 +76,8 @@ pub(super) async fn write(
             after = Some(match set {
                 None if !mutant!(SetCreatedByApply) => create(ctx, desired, &object, false).await?,
                 _ => {
-                    update(
-                        ctx,
-                        desired,
-                        &mut object,
-                        unchanged,
-                        set.is_some_and(|s| s.has_conflicting_fields),
-                    )
-                    .await?
+                    let has_conflicts = set.is_some_and(|s| s.has_conflicting_fields);
+                    update(ctx, desired, &mut object, unchanged, has_conflicts).await?
                 }
             });
             Ok(())

@@ -67,7 +67,6 @@ pub(super) fn secret_volumes(desired: &Desired) -> Vec<(Volume, VolumeMount)> {
             optional: Some(true),
             // The Secret of a CA often has the server's key too.
             items: only_ca_certificate().filter(|_| purpose == SecretPurpose::Ca),
-            ..SecretVolumeSource::default()
         };
         (
             Volume { secret: Some(source), ..volume(&name) },

@@ -86,7 +86,6 @@ impl Proxy {
             path: "token".into(),
             audience: Some(self.log.audience()),
             expiration_seconds: Some(TOKEN_LIFETIME_SECONDS),
-            ..Default::default()
         };
         let connection =
             ConfigMapProjection { name: self.log.config_map(), optional: Some(true), ..Default::default() };
@@ -136,11 +135,8 @@ impl Proxy {
 
 /// In memory, because the cluster autoscaler does not evict a pod with an `emptyDir` on disk.
 pub(crate) fn socket_volume() -> Volume {
-    let in_memory = EmptyDirVolumeSource {
-        medium: Some("Memory".into()),
-        size_limit: Some(Quantity("1Mi".into())),
-        ..Default::default()
-    };
+    let in_memory =
+        EmptyDirVolumeSource { medium: Some("Memory".into()), size_limit: Some(Quantity("1Mi".into())) };
     Volume { empty_dir: Some(in_memory), ..volume(SOCKET_VOLUME) }
 }
 
