@@ -14,6 +14,7 @@ mod examples;
 mod failure_modes;
 mod gitops;
 mod guides;
+mod import;
 mod install;
 mod ipv6;
 mod kubernetes;
