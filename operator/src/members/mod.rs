@@ -468,9 +468,9 @@ fn change_request(change: &Change, name: String) -> ChangeRequest {
 /// Why a status request failed. A running member reports its status even with a full disk, so `DiskFull` means that it
 /// cannot start.
 fn status_error(status: tonic::Status) -> MemberError {
-    match Failure::from_status(&status) {
-        Some(failure) if failure.reason() == Reason::DiskFull => MemberError::DiskFull,
-        _ => rpc_error("Status")(status),
+    match rpc_error("Status")(status) {
+        MemberError::Rejected { reason: Some(Reason::DiskFull), .. } => MemberError::DiskFull,
+        other => other,
     }
 }
 

@@ -6,7 +6,7 @@ use tonic::Status;
 
 /// A [`Failure`] on its way to a client. It is boxed, because it is much larger than most responses.
 ///
-/// The errors of the crates below convert into this type, so that those crates need not know what clients are told.
+/// The errors of the crates below convert into this type, so that those crates need not know the errors of the API.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Error(Box<Failure>);
 
