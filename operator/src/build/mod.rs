@@ -8,7 +8,7 @@ mod access;
 mod backup;
 pub(crate) mod claims;
 mod metadata;
-mod parts;
+pub mod parts;
 mod pod;
 mod pod_names;
 pub mod proxy;

@@ -4,22 +4,24 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
     Capabilities, EnvVar, EnvVarSource, ExecAction, KeyToPath, LifecycleHandler, ObjectFieldSelector,
-    SeccompProfile, SecurityContext, ServicePort, Volume, VolumeMount,
+    PodSecurityContext, SeccompProfile, SecurityContext, ServicePort, Volume, VolumeMount,
 };
 use k8s_openapi::api::networking::v1::NetworkPolicyPort;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-pub(super) fn words(words: &[&str]) -> Option<Vec<String>> {
+/// A list of strings, as an optional field takes it.
+pub fn words(words: &[&str]) -> Option<Vec<String>> {
     Some(words.iter().copied().map(str::to_owned).collect())
 }
 
-pub(super) fn quantities(amounts: &[(&str, &str)]) -> Option<BTreeMap<String, Quantity>> {
+/// Amounts by the name of their resource, as an optional field takes them.
+pub fn quantities(amounts: &[(&str, &str)]) -> Option<BTreeMap<String, Quantity>> {
     Some(amounts.iter().map(|(name, amount)| ((*name).to_owned(), Quantity((*amount).to_owned()))).collect())
 }
 
-pub(super) fn variable(name: impl Into<String>, value: impl Into<String>) -> EnvVar {
+pub(crate) fn variable(name: impl Into<String>, value: impl Into<String>) -> EnvVar {
     EnvVar { name: name.into(), value: Some(value.into()), value_from: None }
 }
 
@@ -39,7 +41,8 @@ pub(super) fn mount(volume: &str, path: &str) -> VolumeMount {
     VolumeMount { name: volume.into(), mount_path: path.into(), ..VolumeMount::default() }
 }
 
-pub(super) fn read_only_mount(volume: &str, path: &str) -> VolumeMount {
+/// Mounts a volume so that the container cannot write to it.
+pub fn read_only_mount(volume: &str, path: &str) -> VolumeMount {
     VolumeMount { read_only: Some(true), ..mount(volume, path) }
 }
 
@@ -56,7 +59,7 @@ pub(super) fn hook(command: &[&str]) -> Option<LifecycleHandler> {
 }
 
 /// The part of the Pod Security Standard `restricted` that names no user, with a read-only root.
-pub(super) fn hardened() -> SecurityContext {
+pub fn hardened() -> SecurityContext {
     SecurityContext {
         allow_privilege_escalation: Some(false),
         read_only_root_filesystem: Some(true),
@@ -68,6 +71,16 @@ pub(super) fn hardened() -> SecurityContext {
 /// All that the Pod Security Standard `restricted` requires of a container.
 pub(super) fn restricted() -> SecurityContext {
     SecurityContext { run_as_non_root: Some(true), seccomp_profile: Some(default_seccomp()), ..hardened() }
+}
+
+/// The part of `restricted` that a pod can set for all its containers. It names no user, so that a platform can assign one.
+/// Otherwise the user is the image's, which is numeric.
+pub fn non_root_pod() -> PodSecurityContext {
+    PodSecurityContext {
+        run_as_non_root: Some(true),
+        seccomp_profile: Some(default_seccomp()),
+        ..Default::default()
+    }
 }
 
 pub(super) fn default_seccomp() -> SeccompProfile {

@@ -4,9 +4,9 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomRe
 use kube::CustomResourceExt;
 use serde_json::{Value, json};
 
-use super::{
-    NAME, NAMESPACE, OPERATOR_IMAGE, SIDECAR_IMAGE, deployment, lease_rules, node_rules, rbac_rules,
-};
+use super::deployment::deployment;
+use super::rbac::{lease_rules, node_rules, watch_rules};
+use super::{NAME, NAMESPACE, OPERATOR_IMAGE, SIDECAR_IMAGE};
 use crate::crd::{PaxosCluster, PaxosRecovery};
 
 /// The channel that the bundle belongs to.
@@ -58,10 +58,7 @@ fn dockerfile() -> String {
 /// The ClusterServiceVersion: the operator's Deployment, its permissions and its resources.
 fn cluster_service_version() -> Value {
     let account = |rules: Value| json!([{ "serviceAccountName": NAME, "rules": rules }]);
-    let mut own = rbac_rules();
-    if let (Some(own), Value::Array(lease)) = (own.as_array_mut(), lease_rules()) {
-        own.extend(lease);
-    }
+    let own = json!([watch_rules(), lease_rules()].concat());
     let modes = ["OwnNamespace", "SingleNamespace", "MultiNamespace", "AllNamespaces"]
         .map(|mode| json!({ "type": mode, "supported": true }));
     json!({
@@ -103,7 +100,7 @@ fn cluster_service_version() -> Value {
                     "deployments": [olm_deployment()],
                     // In the namespaces that the installation names, and in the operator's own.
                     "permissions": account(own),
-                    "clusterPermissions": account(node_rules()),
+                    "clusterPermissions": account(json!(node_rules())),
                 },
             },
         },
@@ -112,7 +109,7 @@ fn cluster_service_version() -> Value {
 
 /// The Deployment for OLM: it watches the namespaces that OLM names.
 fn olm_deployment() -> Value {
-    let mut deployment = deployment();
+    let mut deployment = json!(deployment());
     let mut spec = deployment["spec"].take();
     let pod = &mut spec["template"]["spec"];
     let path = "metadata.annotations['olm.targetNamespaces']";
