@@ -4,6 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{Cluster, ClusterArgs, PluginError, WAIT_TIMEOUT, poll_until};
+use synod_operator::crd::{MemberStatus, TlsMode};
 use synod_operator::model::names::{ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER};
 
 #[derive(Debug, Args)]
@@ -99,8 +100,9 @@ impl Replace {
     /// Declares a member lost.
     pub(super) fn run(&self) -> Result<String, PluginError> {
         let object = self.cluster.object()?;
-        let (pod, member) = find_member(&object["status"], &self.member).map_err(PluginError::Rejected)?;
-        let before = object["metadata"]["annotations"][ANNOTATION_REPLACE].as_str().unwrap_or_default();
+        let (pod, member) =
+            find_member(&object.status.members, &self.member).map_err(PluginError::Rejected)?;
+        let before = object.annotation(ANNOTATION_REPLACE).unwrap_or_default();
         self.cluster.annotate(ANNOTATION_REPLACE, &append_member(before, &member))?;
         Ok(format!(
             "the member of {pod} ({member}) will be replaced; for progress: {}\n",
@@ -121,21 +123,20 @@ fn append_member(listed: &str, member: &str) -> String {
 }
 
 /// The pod and the id of a member, given one of them.
-fn find_member(status: &Value, wanted: &str) -> Result<(String, String), String> {
-    let members = status["members"].as_array().cloned().unwrap_or_default();
-    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let all: Vec<_> = members.iter().map(|m| (text(&m["pod"]), text(&m["memberId"]))).collect();
-    let names = all.iter().map(|(pod, _)| pod.as_str()).collect::<Vec<_>>().join(", ");
-    let found = all.iter().find(|(pod, member)| !member.is_empty() && (pod == wanted || member == wanted));
-    found.cloned().ok_or_else(|| format!("no member is called {wanted}: choose one of {names}"))
+fn find_member(members: &[MemberStatus], wanted: &str) -> Result<(String, String), String> {
+    let mut identified =
+        members.iter().filter_map(|member| Some((member.pod.clone(), member.member_id.clone()?)));
+    identified.find(|(pod, id)| pod == wanted || id == wanted).ok_or_else(|| {
+        let pods = Vec::from_iter(members.iter().map(|member| member.pod.as_str()));
+        format!("no member is called {wanted}: choose one of {}", pods.join(", "))
+    })
 }
 
 /// Requests a new certificate authority.
 pub(super) fn rotate_ca(cluster: &Cluster) -> Result<String, PluginError> {
-    let object = cluster.object()?;
-    let mode = object["spec"]["tls"]["mode"].as_str().unwrap_or("Managed");
-    if mode != "Managed" {
-        let why = format!("tls.mode is {mode}: the operator issues no certificates for this cluster");
+    let mode = cluster.object()?.spec()?.tls.mode;
+    if mode != TlsMode::Managed {
+        let why = format!("tls.mode is {mode:?}: the operator issues no certificates for this cluster");
         return Err(PluginError::Rejected(why));
     }
     let now = k8s_openapi::jiff::Timestamp::now().as_second();
@@ -186,7 +187,8 @@ mod tests {
 
     #[test]
     fn member_is_found_by_its_pod_and_by_its_id() {
-        let status = json!({ "members": [{ "pod": "shop-0", "memberId": "a1" }, { "pod": "shop-1" }] });
+        let members = json!([{ "pod": "shop-0", "memberId": "a1" }, { "pod": "shop-1" }]);
+        let status: Vec<MemberStatus> = serde_json::from_value(members).unwrap();
         let first = Ok(("shop-0".to_owned(), "a1".to_owned()));
         assert_eq!((find_member(&status, "shop-0"), find_member(&status, "a1")), (first.clone(), first));
         assert!(find_member(&status, "").is_err() && find_member(&status, "shop-1").is_err());

@@ -36,13 +36,14 @@ impl Convert {
     /// Runs the command. Nothing in the cluster is changed.
     pub(super) fn run(&self) -> Result<String, PluginError> {
         let name = self.name.trim_start_matches("deployment/").trim_start_matches("deploy/");
-        let deployment = self.kubectl.json(&["get", "deployments.apps", name])?;
+        // The template is copied as it is, with any field that this plugin does not know.
+        let deployment: Value = self.kubectl.json(&["get", "deployments.apps", name])?;
         let to = self.to.as_deref().unwrap_or(name);
         let (object, notes) = to_paxos_cluster(&deployment, to, &self.size).map_err(PluginError::Rejected)?;
         // On standard error, so that they are seen when the output goes to a file or to `kubectl apply`.
         for warning in self.collision_warnings(to).into_iter().chain(dependents::warnings(
             &self.kubectl,
-            &deployment,
+            &serde_json::from_value(deployment)?,
             to,
         )) {
             eprintln!("warning: {warning}");

@@ -1,6 +1,7 @@
 //! `kubectl synod inject`: adds the proxy to the pods in a manifest.
 
 use clap::Args;
+use k8s_openapi::api::core::v1::ConfigMap;
 use serde_json::{Value, json};
 
 use super::kubectl::{CONVERT, to_yaml};
@@ -119,9 +120,9 @@ impl Defaults for Inject {
     /// Only from places that no other tenant can write: the image runs with the pod's identity.
     fn image(&self, namespace: &str, log: &LogRef) -> Result<String, PluginError> {
         let published = || {
-            let config_map =
+            let config_map: ConfigMap =
                 self.kubectl.in_namespace(namespace).find("configmap", &log.config_map()).ok()??;
-            config_map["data"]["image"].as_str().map(str::to_owned)
+            config_map.data?.remove("image")
         };
         self.image
             .clone()

@@ -7,7 +7,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde_json::Value;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use super::PluginError;
 use synod_operator::manifests::NAMESPACE;
@@ -64,9 +66,18 @@ impl Kubectl {
     }
 
     /// An object; `None` if it does not exist.
-    pub(super) fn find(&self, kind: &str, name: &str) -> Result<Option<Value>, PluginError> {
+    pub(super) fn find<T: DeserializeOwned>(&self, kind: &str, name: &str) -> Result<Option<T>, PluginError> {
         let text = self.run(&["get", kind, name, "--ignore-not-found", "-o", "json"])?;
         Ok(if text.trim().is_empty() { None } else { Some(serde_json::from_str(&text)?) })
+    }
+
+    /// The objects that `kubectl get` lists with these arguments.
+    pub(super) fn list<T: DeserializeOwned>(&self, arguments: &[&str]) -> Result<Vec<T>, PluginError> {
+        #[derive(Deserialize)]
+        struct List<T> {
+            items: Vec<T>,
+        }
+        Ok(self.json::<List<T>>(&[&["get"], arguments].concat())?.items)
     }
 
     /// The sidecar image of the operator in its default namespace, if the user may read it.
@@ -93,7 +104,14 @@ impl Kubectl {
 
     /// The flags as given.
     pub(super) fn flags(&self) -> Vec<String> {
-        let flag = |name: &str, value: &Option<String>| value.as_ref().map(|v| format!("--{name}={v}"));
+        self.format_flags(str::to_owned)
+    }
+
+    /// The flags, with each value passed through `format_value`.
+    pub(super) fn format_flags(&self, format_value: fn(&str) -> String) -> Vec<String> {
+        let flag = |name: &str, value: &Option<String>| {
+            value.as_deref().map(|v| format!("--{name}={}", format_value(v)))
+        };
         [
             flag("namespace", &self.namespace),
             flag("context", &self.context),
@@ -169,7 +187,7 @@ impl Kubectl {
     ///
     /// # Errors
     /// If kubectl cannot be run, fails, or prints something other than JSON.
-    pub fn json(&self, arguments: &[&str]) -> Result<Value, PluginError> {
+    pub fn json<T: DeserializeOwned>(&self, arguments: &[&str]) -> Result<T, PluginError> {
         let mut all = arguments.to_vec();
         all.extend(["-o", "json"]);
         Ok(serde_json::from_str(&self.run(&all)?)?)
@@ -214,12 +232,12 @@ impl Kubectl {
         }
     }
 
-    /// Applies an object, given as JSON.
+    /// Applies an object.
     ///
     /// # Errors
     /// If kubectl cannot be run, or the API server rejects the object.
-    pub fn apply(&self, object: &Value) -> Result<(), PluginError> {
-        let text = object.to_string();
+    pub fn apply(&self, object: &impl Serialize) -> Result<(), PluginError> {
+        let text = json!(object).to_string();
         self.run_with_input(
             &["apply", "--server-side", "--field-manager=kubectl-synod", "-f", "-"],
             Some(&text),

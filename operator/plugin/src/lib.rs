@@ -12,6 +12,7 @@ mod help;
 mod inject;
 mod kubectl;
 mod machines;
+mod object;
 mod preview;
 #[cfg(test)]
 #[path = "../../../tests/repository/quoted_commands.rs"]
@@ -27,6 +28,8 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
 use serde_json::{Value, json};
 use thiserror::Error;
 
@@ -34,6 +37,7 @@ pub use help::command;
 pub use kubectl::Kubectl;
 pub use why::explain_status;
 
+use object::ClusterObject;
 use synod_operator::model::names::{CONTAINER, LABEL_CLUSTER};
 
 /// The fully qualified name of the resource.
@@ -357,10 +361,10 @@ fn status(args: &ClusterArgs) -> Result<String, PluginError> {
     let object = args.cluster.object()?;
     let responses = args.cluster.query_all(&args.cluster.pods()?, "status");
     let all = json!({
-        "cluster": { "spec": object["spec"], "status": object["status"] },
+        "cluster": { "spec": object.manifest["spec"], "status": object.manifest["status"] },
         "members": responses_by_pod(&responses),
     });
-    let machines = machines::describe(&args.cluster.name, &object["status"]);
+    let machines = machines::describe(&args.cluster.name, &object.status);
     Ok(args.output.render(|| tables::status(&object, &responses) + &machines, &all))
 }
 
@@ -393,9 +397,9 @@ fn poll_for<T>(
     Ok(None)
 }
 
-/// Prints the `message` of a status, unless it is the last one printed.
-fn print_progress(last: &mut String, status: &Value) {
-    if let Some(message) = status["message"].as_str().filter(|message| *message != last) {
+/// Prints a message, unless it is empty or the last one printed.
+fn print_progress(last: &mut String, message: &str) {
+    if !message.is_empty() && message != last {
         message.clone_into(last);
         eprintln!("... {message}");
     }
@@ -410,16 +414,13 @@ impl ClusterArgs {
 
 impl Cluster {
     /// The PaxosCluster.
-    fn object(&self) -> Result<Value, PluginError> {
-        match self.kubectl.json(&["get", RESOURCE, &self.name]) {
-            Err(PluginError::Kubectl(why)) if why.contains("(NotFound)") => {
-                Err(PluginError::Rejected(format!(
-                    "there is no PaxosCluster {} here. All of them, with their namespaces: kubectl get paxos -A",
-                    self.name
-                )))
-            }
-            other => other,
-        }
+    fn object(&self) -> Result<ClusterObject, PluginError> {
+        self.kubectl.find(RESOURCE, &self.name)?.ok_or_else(|| {
+            PluginError::Rejected(format!(
+                "there is no PaxosCluster {} here. All of them, with their namespaces: kubectl get paxos -A",
+                self.name
+            ))
+        })
     }
 
     /// Its name in a message about two clusters, which may have the same one.
@@ -429,9 +430,8 @@ impl Cluster {
 
     /// A command of this plugin for the same cluster, to be copied.
     fn command(&self, command: &str) -> String {
-        let arguments = [vec![self.name.clone()], self.kubectl.flags()].concat();
-        let quoted = Vec::from_iter(arguments.iter().map(|word| shell_quote(word)));
-        format!("kubectl synod {command} {}", quoted.join(" "))
+        let words = [vec![shell_quote(&self.name)], self.kubectl.format_flags(shell_quote)].concat();
+        format!("kubectl synod {command} {}", words.join(" "))
     }
 
     /// Sets an annotation of the PaxosCluster, which the operator acts upon.
@@ -448,9 +448,7 @@ impl Cluster {
     /// Names of the cluster's pods.
     fn pods(&self) -> Result<Vec<String>, PluginError> {
         let selector = format!("{LABEL_CLUSTER}={}", self.name);
-        let list = self.kubectl.json(&["get", "pods", "-l", &selector])?;
-        let items = list["items"].as_array().into_iter().flatten();
-        Ok(items.filter_map(|p| p["metadata"]["name"].as_str().map(str::to_owned)).collect())
+        Ok(self.kubectl.list::<Pod>(&["pods", "-l", &selector])?.iter().map(Pod::name_any).collect())
     }
 
     /// Runs a sidecar command, whose words are separated by spaces, in one pod.
@@ -477,7 +475,7 @@ impl Cluster {
     fn query_any(&self, command: &str) -> Result<(String, Value), PluginError> {
         let object = self.object()?;
         let mut pods = self.pods()?;
-        let leader = object["status"]["leader"].as_str().unwrap_or_default().to_owned();
+        let leader = object.status.leader.unwrap_or_default();
         pods.sort_by_key(|pod| *pod != leader);
         let (mut why, mut outsider) = (Vec::new(), None);
         for pod in pods {
@@ -515,8 +513,8 @@ fn has_no_log(response: &Value) -> bool {
 
 /// Quotes a word for a shell.
 fn shell_quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_=./:@".contains(c);
-    if word.chars().all(is_plain) { word.to_owned() } else { format!("'{}'", word.replace('\'', r"'\''")) }
+    // Only a NUL cannot be quoted, and no argument of a process has one.
+    shlex::try_quote(word).unwrap_or_default().into_owned()
 }
 
 #[cfg(test)]
@@ -541,7 +539,7 @@ mod tests {
             kubectl: Kubectl::default().in_namespace(namespace),
         };
         assert_eq!(cluster("web").command("why"), "kubectl synod why shop --namespace=web");
-        assert_eq!(cluster("it's").command("why"), r"kubectl synod why shop '--namespace=it'\''s'");
+        assert_eq!(cluster("it's").command("why"), r#"kubectl synod why shop --namespace="it's""#);
     }
 
     /// As with kubectl's own commands, `-n` may come first.

@@ -2,26 +2,13 @@
 //! works while no member answers.
 
 use k8s_openapi::jiff::Timestamp;
-use serde::Deserialize;
-use serde_json::Value;
-use synod_operator::crd::{MachineStatus, MachinesStatus, ReplicaState};
+use synod_operator::crd::{MachineStatus, MachinesStatus, PaxosClusterStatus, ReplicaState};
 
 use super::tables::{render_table, table, unwrapped_table};
 
-/// Reads the field `stateMachines`, which is absent from the status of a log without machines.
-fn parse(status: &Value) -> Result<MachinesStatus, String> {
-    let parsed = Option::<MachinesStatus>::deserialize(&status["stateMachines"]);
-    parsed.map(Option::unwrap_or_default).map_err(|error| {
-        format!("The status of the state machines cannot be read ({error}): upgrade this plugin.\n")
-    })
-}
-
 /// For `status`: each machine, and a table of its replicas.
-pub(super) fn describe(cluster: &str, status: &Value) -> String {
-    let status = match parse(status) {
-        Ok(status) => status,
-        Err(message) => return message,
-    };
+pub(super) fn describe(cluster: &str, status: &PaxosClusterStatus) -> String {
+    let Some(status) = &status.state_machines else { return String::new() };
     let mut text = String::new();
     for machine in &status.machines {
         text.push_str(&format!("\n{}", describe_machine(machine, Timestamp::now())));
@@ -36,11 +23,8 @@ pub(super) fn describe(cluster: &str, status: &Value) -> String {
 }
 
 /// For `why`: each replica that has stopped or differs, with the member's reason. It is empty if there is none.
-pub(super) fn explain(cluster: &str, status: &Value) -> String {
-    let status = match parse(status) {
-        Ok(status) => status,
-        Err(message) => return message,
-    };
+pub(super) fn explain(cluster: &str, status: &PaxosClusterStatus) -> String {
+    let Some(status) = &status.state_machines else { return String::new() };
     let mut text = String::new();
     for machine in &status.machines {
         for replica in machine.replicas.iter().filter(|replica| replica.state.is_failing()) {
@@ -52,7 +36,7 @@ pub(super) fn explain(cluster: &str, status: &Value) -> String {
             text.extend(replica.reason.iter().map(|reason| format!("  {reason}\n")));
         }
     }
-    if may_omit_failures(&status) {
+    if may_omit_failures(status) {
         text.push_str(&omission_note(cluster));
     }
     text
@@ -111,20 +95,21 @@ mod tests {
 
     const REASON: &str = "the replica has diverged: at index 9 its digest differs from that of the others. Revert the release v2";
 
-    fn status(second_state: &str) -> Value {
-        json!({ "stateMachines": { "machines": [{
+    fn status(second_state: &str) -> PaxosClusterStatus {
+        let status = json!({ "stateMachines": { "machines": [{
             "name": "bank", "query": "type deposit", "checkpointIndex": 4, "checkpointTime": "2026-12-01T10:00:00Z",
             "blockedReleases": ["v2"],
             "replicas": [
                 { "pod": "shop-2", "release": "v2", "state": "Stopped", "lag": 3, "reason": REASON },
                 { "pod": "shop-0", "release": "v1", "state": second_state, "reason": "it is alone" },
             ],
-        }] } })
+        }] } });
+        serde_json::from_value(status).unwrap()
     }
 
     #[test]
     fn status_shows_the_query_the_checkpoint_and_each_replica() {
-        let machine = &parse(&status("Unverified")).unwrap().machines[0];
+        let machine = &status("Unverified").state_machines.unwrap().machines[0];
         let text = describe_machine(machine, "2026-12-01T10:05:07Z".parse().unwrap());
         let lines =
             Vec::from_iter(text.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" ")));
@@ -143,9 +128,12 @@ mod tests {
             "shop-0: it is alone",
         ];
         assert_eq!(lines, expected);
-        assert_eq!(describe("shop", &json!({})), "");
+        assert_eq!(describe("shop", &PaxosClusterStatus::default()), "");
         assert_eq!(
-            describe("shop", &json!({ "stateMachines": { "unchecked": "raise it" } })),
+            describe(
+                "shop",
+                &serde_json::from_value(json!({ "stateMachines": { "unchecked": "raise it" } })).unwrap()
+            ),
             "\nraise it\n"
         );
     }
@@ -157,14 +145,13 @@ mod tests {
         assert_eq!(explain("shop", &status("Unverified")), stop);
         let difference = "The replica of the machine bank in shop-0 differs (release v1):\n  it is alone\n";
         assert_eq!(explain("shop", &status("Differs")), format!("{stop}{difference}"));
-        assert!(explain("shop", &status("StateOfANewerOperator")).contains("upgrade this plugin"));
     }
 
     #[test]
     fn why_mentions_omitted_replicas_only_if_they_may_fail() {
         for (second_state, is_mentioned) in [("Agreed", false), ("Stopped", true)] {
             let mut status = status(second_state);
-            status["stateMachines"]["machines"][0]["omittedReplicas"] = 100.into();
+            status.state_machines.as_mut().unwrap().machines[0].omitted_replicas = Some(100);
             assert_eq!(explain("shop", &status).contains("There are more replicas"), is_mentioned);
             assert!(describe("shop", &status).contains("There are more replicas"));
         }

@@ -130,8 +130,7 @@ impl Preview {
             errors: desired.errors.iter().map(|error| error.why.to_string()).collect(),
             ..Effects::default()
         };
-        if let Some(live) = kubectl.find(RESOURCE, &name)? {
-            let live: PaxosCluster = serde_json::from_value(live)?;
+        if let Some(live) = kubectl.find::<PaxosCluster>(RESOURCE, &name)? {
             collect_changed_fields("", &json!(live.spec), &json!(next.spec), &mut effects.fields);
             let live = resolve(&live)?;
             effects.compare_pods(&live, &desired);

@@ -7,7 +7,11 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde_json::{Value, json};
+use kube::ResourceExt;
+use serde_json::json;
+use synod_operator::crd::{
+    ClusterRef, PaxosRecovery, PaxosRecoverySpec, PaxosRecoveryStatus, Phase, RecoveryOrder,
+};
 
 use super::tables::Response;
 use super::{Cluster, ClusterArgs, PluginError, poll_for, print_progress};
@@ -41,62 +45,63 @@ impl Recover {
     pub(super) fn run(&self) -> Result<String, PluginError> {
         let cluster = &self.args.cluster;
         let object = cluster.object()?;
-        let Some(log) = object["status"]["clusterId"].as_str() else {
+        let Some(log) = &object.status.cluster_id else {
             return rejection_error(format!("{} has no log yet: there is nothing to recover", cluster.name));
         };
         match &self.approve {
             Some(digest) => self.approve(log, digest),
-            None => self.report(log, &object["status"]["recovery"]),
+            None => self.report(log, object.status.recovery.as_ref()),
         }
     }
 
     /// Asks for a report, or watches the recovery that was approved already.
-    fn report(&self, log: &str, order: &Value) -> Result<String, PluginError> {
+    fn report(&self, log: &str, order: Option<&RecoveryOrder>) -> Result<String, PluginError> {
         let cluster = &self.args.cluster;
         // The same request has the same name, and a log that is recovered again has another id.
         let name = format!("{}-{}", cluster.name, log.split('-').next().unwrap_or(log));
-        if order.is_object() {
+        if let Some(order) = order {
             // Any PaxosRecovery continues it, and the original one may have been deleted.
-            cluster.request(&name, log, &order["survivors"])?;
+            cluster.request(&name, log, &order.survivors)?;
             return self.watch(&name);
         }
         let responses = cluster.query_all(&cluster.pods()?, "status");
         let survivors = survivors(&cluster.name, log, &responses).or_else(rejection_error)?;
-        let survivors = json!(survivors);
-        let known = cluster.fetch_recovery(&name)?;
+        let known: Option<PaxosRecovery> = cluster.kubectl.find(RESOURCE, &name)?;
         // If the survivors differ from the approved ones, a new report is needed.
-        if is_approved(&known) && known["spec"]["survivors"] == survivors {
+        if known.as_ref().is_some_and(|known| is_approved(known) && known.spec.survivors == survivors) {
             return self.watch(&name);
         }
         // Delete an old object, whose status could be mistaken for the new report. One without a status stays: the operator
         // may still be reading the survivors' disks for it.
-        if known["status"].is_object() || known["spec"]["survivors"] != survivors {
+        if known.is_some_and(|known| known.status.is_some() || known.spec.survivors != survivors) {
             cluster.kubectl.run(&["delete", RESOURCE, &name, "--ignore-not-found"])?;
         }
         cluster.request(&name, log, &survivors)?;
-        let (mut status, mut last_message, started) = (Value::Null, String::new(), Instant::now());
+        let (mut status, mut last_message, started) =
+            (PaxosRecoveryStatus::default(), String::new(), Instant::now());
         let result = poll_for(WATCH_TIMEOUT, || {
-            status = cluster.kubectl.json(&["get", RESOURCE, &name])?["status"].take();
-            if status.is_null() && started.elapsed() >= HINT_AFTER {
-                print_progress(&mut last_message, &json!({ "message": NO_REPORT_HINT }));
+            status = status_of(&cluster.kubectl.json(&["get", RESOURCE, &name])?);
+            if status.phase.is_none() && started.elapsed() >= HINT_AFTER {
+                print_progress(&mut last_message, NO_REPORT_HINT);
             }
-            let is_over = matches!(status["phase"].as_str(), Some(phase) if phase != "Waiting");
+            let is_over = status.phase.is_some_and(|phase| phase != Phase::Waiting);
             if !is_over {
-                print_progress(&mut last_message, &status);
+                print_progress(&mut last_message, &status.message);
             }
             Ok(is_over.then_some(()))
         })?;
-        let message = status["message"].as_str().unwrap_or_default();
-        match (result, status["phase"].as_str()) {
+        let message = &status.message;
+        match (result, status.phase) {
             (None, None) => rejection_error(format!(
                 "there is no report after {} s: {NO_REPORT_HINT}. To keep waiting: {}",
                 WATCH_TIMEOUT.as_secs(),
                 cluster.command("admin recover")
             )),
             (None, _) => rejection_error(format!("there is no report yet: {message}")),
-            (_, Some("Rejected" | "Aborted")) => rejection_error(message.to_owned()),
-            (_, Some("Reported")) => {
-                Ok(self.args.output.render(|| text::report(cluster, &status["report"], &responses), &status))
+            (_, Some(Phase::Rejected | Phase::Aborted)) => rejection_error(message.to_owned()),
+            (_, Some(Phase::Reported)) => {
+                let report = status.report.clone().unwrap_or_default();
+                Ok(self.args.output.render(|| text::report(cluster, &report, &responses), &json!(status)))
             }
             _ => self.watch(&name),
         }
@@ -105,17 +110,16 @@ impl Recover {
     /// Approves a report, and watches the recovery.
     fn approve(&self, log: &str, digest: &str) -> Result<String, PluginError> {
         let cluster = &self.args.cluster;
-        let all = cluster.kubectl.json(&["get", RESOURCE])?;
+        let all = cluster.kubectl.list(&[RESOURCE])?;
         let destroyed: BTreeSet<&str> = self.destroyed.iter().map(String::as_str).collect();
         let found = approved(&all, cluster, log, digest, &destroyed).or_else(rejection_error)?;
-        if found["status"]["phase"] == "Recovered" {
-            let text = || {
-                text::completion_message(cluster, &found["status"])
-                    + &text::already_completed_message(cluster)
-            };
-            return Ok(self.args.output.render(text, &found["status"]));
+        let status = status_of(found);
+        if status.phase == Some(Phase::Recovered) {
+            let text =
+                || text::completion_message(cluster, &status) + &text::already_completed_message(cluster);
+            return Ok(self.args.output.render(text, &json!(status)));
         }
-        let name = found["metadata"]["name"].as_str().unwrap_or_default();
+        let name = &found.name_any();
         let patch = json!({ "spec": { "approve": digest, "acknowledgedLoss": destroyed } }).to_string();
         cluster.kubectl.run(&["patch", RESOURCE, name, "--type=merge", "-p", &patch])?;
         self.watch(name)
@@ -127,24 +131,24 @@ impl Recover {
         eprintln!("The operator is recovering {}, and continues if you stop this command.", cluster.name);
         let mut last_message = String::new();
         let ended = poll_for(WATCH_TIMEOUT, || {
-            let Ok(mut object) = cluster.kubectl.json(&["get", RESOURCE, name]) else {
+            let Ok(object) = cluster.kubectl.json(&["get", RESOURCE, name]) else {
                 // The API server may be unavailable for a while; keep polling.
                 return Ok(None);
             };
             let (is_current, is_over) = (is_spec_observed(&object), is_finished(&object));
-            let status = object["status"].take();
+            let status = status_of(&object);
             if !is_over && is_current {
-                print_progress(&mut last_message, &status);
+                print_progress(&mut last_message, &status.message);
             }
             Ok(is_over.then_some(status))
         })?;
         let again = cluster.command("admin recover");
         match ended {
-            Some(status) if status["phase"] == "Recovered" => {
-                Ok(self.args.output.render(|| text::completion_message(cluster, &status), &status))
+            Some(status) if status.phase == Some(Phase::Recovered) => {
+                Ok(self.args.output.render(|| text::completion_message(cluster, &status), &json!(status)))
             }
             Some(status) => {
-                let why = status["message"].as_str().unwrap_or_default();
+                let why = status.message;
                 rejection_error(format!("nothing was recovered: {why}\nStart again with: {again}"))
             }
             None => rejection_error(format!(
@@ -154,41 +158,45 @@ impl Recover {
     }
 }
 
+/// The status, with empty fields until the operator has written one.
+fn status_of(recovery: &PaxosRecovery) -> PaxosRecoveryStatus {
+    recovery.status.clone().unwrap_or_default()
+}
+
 /// Whether the operator has seen the newest spec of a PaxosRecovery.
-fn is_spec_observed(recovery: &Value) -> bool {
-    recovery["status"]["observedGeneration"] == recovery["metadata"]["generation"]
+fn is_spec_observed(recovery: &PaxosRecovery) -> bool {
+    status_of(recovery).observed_generation == recovery.metadata.generation
 }
 
 /// Whether the operator has finished with the current spec of a PaxosRecovery.
-fn is_finished(recovery: &Value) -> bool {
-    match recovery["status"]["phase"].as_str() {
-        Some("Recovered" | "Aborted") => true,
+fn is_finished(recovery: &PaxosRecovery) -> bool {
+    match status_of(recovery).phase {
+        Some(Phase::Recovered | Phase::Aborted) => true,
         // An approval that was accepted is being executed.
-        Some("Rejected" | "Reported") => is_spec_observed(recovery),
+        Some(Phase::Rejected | Phase::Reported) => is_spec_observed(recovery),
         _ => false,
     }
 }
 
 /// Whether a PaxosRecovery has an approval that the operator carries out, or has not seen yet.
-fn is_approved(recovery: &Value) -> bool {
-    recovery["spec"]["approve"].is_string() && !is_finished(recovery)
+fn is_approved(recovery: &PaxosRecovery) -> bool {
+    recovery.spec.approve.is_some() && !is_finished(recovery)
 }
 
 impl Cluster {
-    /// The PaxosRecovery of this name; null if there is none.
-    fn fetch_recovery(&self, name: &str) -> Result<Value, PluginError> {
-        match self.kubectl.json(&["get", RESOURCE, name]) {
-            Err(PluginError::Kubectl(why)) if why.contains("(NotFound)") => Ok(Value::Null),
-            other => other,
-        }
+    /// Writes the PaxosRecovery.
+    fn request(&self, name: &str, log: &str, survivors: &[String]) -> Result<(), PluginError> {
+        self.kubectl.apply(&self.recovery(name, log, survivors))
     }
 
-    /// Writes the PaxosRecovery.
-    fn request(&self, name: &str, log: &str, survivors: &Value) -> Result<(), PluginError> {
-        self.kubectl.apply(&json!({
-            "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosRecovery", "metadata": { "name": name },
-            "spec": { "clusterRef": { "name": self.name }, "clusterId": log, "survivors": survivors },
-        }))
+    fn recovery(&self, name: &str, log: &str, survivors: &[String]) -> PaxosRecovery {
+        let spec = PaxosRecoverySpec {
+            cluster_ref: ClusterRef { name: self.name.clone() },
+            cluster_id: log.to_owned(),
+            survivors: survivors.to_vec(),
+            ..PaxosRecoverySpec::default()
+        };
+        PaxosRecovery::new(name, spec)
     }
 }
 
@@ -233,18 +241,18 @@ fn survivors(name: &str, log: &str, responses: &[Response]) -> Result<Vec<String
 
 /// The PaxosRecovery whose report has this digest; else why it cannot be approved like this.
 fn approved<'a>(
-    all: &'a Value,
+    all: &'a [PaxosRecovery],
     cluster: &Cluster,
     log: &str,
     digest: &str,
     destroyed: &BTreeSet<&str>,
-) -> Result<&'a Value, String> {
-    let items = all["items"].as_array().into_iter().flatten();
-    let ours: Vec<&Value> = items.filter(|r| r["spec"]["clusterRef"]["name"] == *cluster.name).collect();
+) -> Result<&'a PaxosRecovery, String> {
+    let ours = || all.iter().filter(|recovery| recovery.spec.cluster_ref.name == cluster.name);
     let begin = cluster.command("admin recover");
-    let Some(found) = ours.iter().find(|r| r["status"]["report"]["digest"] == digest) else {
-        let waiting = ours.iter().find(|r| r["status"]["phase"] == "Reported");
-        return Err(match waiting.and_then(|r| r["status"]["report"]["digest"].as_str()) {
+    let Some(found) = ours().find(|r| status_of(r).report.is_some_and(|report| report.digest == digest))
+    else {
+        let waiting = ours().map(status_of).find(|status| status.phase == Some(Phase::Reported));
+        return Err(match waiting.and_then(|status| Some(status.report?.digest)) {
             Some(other) => format!(
                 "no report has the digest {digest}; the newest one has {other}. Nothing is changed. Read the report \
                  again: {begin}"
@@ -254,16 +262,17 @@ fn approved<'a>(
             }
         });
     };
+    let status = status_of(found);
     // The object outlives the recovery, and the new log has another id.
-    if found["spec"]["clusterId"] != log && found["status"]["newClusterId"] != log {
+    if found.spec.cluster_id != log && status.new_cluster_id.as_deref() != Some(log) {
         return Err(format!(
             "the report {digest} is of an earlier log of {}, which has been recovered since. Nothing is changed. If the \
              current log has lost its quorum, get a new report with: {begin}",
             cluster.name
         ));
     }
-    let list = found["status"]["report"]["mustBeDestroyed"].as_array().into_iter().flatten();
-    let needed: BTreeSet<&str> = list.filter_map(Value::as_str).collect();
+    let list = status.report.unwrap_or_default().must_be_destroyed;
+    let needed: BTreeSet<&str> = list.iter().map(String::as_str).collect();
     if needed != *destroyed {
         let needed = needed.into_iter().collect::<Vec<_>>().join(",");
         return Err(format!(
@@ -278,6 +287,7 @@ fn approved<'a>(
 mod tests {
     use super::*;
     use crate::Kubectl;
+    use serde_json::Value;
 
     const LOG: &str = "6f1c0b4e-0000-4000-8000-000000000000";
 
@@ -312,36 +322,49 @@ mod tests {
     /// An approved recovery is only watched: requesting a new report would withdraw the approval.
     #[test]
     fn approval_is_pending_until_the_operator_responds() {
-        let recovery = |approve: Value, phase: &str, seen: u64| {
-            json!({
-                "metadata": { "generation": 2 }, "spec": { "approve": approve },
-                "status": { "phase": phase, "observedGeneration": seen },
-            })
+        let recovery = |approve: Option<&str>, phase: Phase, seen: i64| {
+            let mut recovery = cluster().recovery("mine", LOG, &[]);
+            (recovery.metadata.generation, recovery.spec.approve) = (Some(2), approve.map(str::to_owned));
+            recovery.status =
+                serde_json::from_value(json!({ "phase": phase, "observedGeneration": seen })).unwrap();
+            recovery
         };
-        let approved = |phase, seen| is_approved(&recovery("d1".into(), phase, seen));
-        assert!(approved("Reported", 1) && approved("Recovering", 2) && approved("Rejected", 1));
-        assert!(!approved("Reported", 2) && !approved("Aborted", 1) && !approved("Recovered", 2));
-        assert!(!is_approved(&recovery(Value::Null, "Reported", 1)) && !is_approved(&Value::Null));
+        let approved = |phase, seen| is_approved(&recovery(Some("d1"), phase, seen));
+        assert!(
+            approved(Phase::Reported, 1) && approved(Phase::Recovering, 2) && approved(Phase::Rejected, 1)
+        );
+        assert!(
+            !approved(Phase::Reported, 2) && !approved(Phase::Aborted, 1) && !approved(Phase::Recovered, 2)
+        );
+        assert!(!is_approved(&recovery(None, Phase::Reported, 1)));
     }
 
     #[test]
     fn approval_must_match_the_report() {
         let recovery = |of: &str| {
-            json!({
-                "metadata": { "name": "mine" }, "spec": { "clusterRef": { "name": of }, "clusterId": LOG },
-                "status": { "phase": "Reported", "report": { "digest": "d1", "mustBeDestroyed": ["a2", "a3"] } },
-            })
+            let must_be_destroyed = vec!["a2".into(), "a3".into()];
+            let report = synod_operator::crd::RecoveryReport {
+                digest: "d1".into(),
+                must_be_destroyed,
+                ..Default::default()
+            };
+            let status = PaxosRecoveryStatus {
+                phase: Some(Phase::Reported),
+                report: Some(report),
+                ..Default::default()
+            };
+            PaxosRecovery {
+                status: Some(status),
+                ..Cluster { name: of.into(), ..cluster() }.recovery("mine", LOG, &[])
+            }
         };
-        let all = json!({ "items": [recovery("shop")] });
-        let approve = |all: &Value, digest: &str, destroyed: &[&str]| {
+        let all = [recovery("shop")];
+        let approve = |all: &[PaxosRecovery], digest: &str, destroyed: &[&str]| {
             approved(all, &cluster(), LOG, digest, &destroyed.iter().copied().collect()).cloned()
         };
         let earlier = approved(&all, &cluster(), "another", "d1", &["a2", "a3"].into()).unwrap_err();
         assert!(earlier.contains("earlier log") && earlier.contains("Nothing is changed"), "{earlier}");
-        assert_eq!(
-            approve(&all, "d1", &["a3", "a2"]).map(|found| found["metadata"]["name"].clone()),
-            Ok("mine".into())
-        );
+        assert_eq!(approve(&all, "d1", &["a3", "a2"]).map(|found| found.name_any()), Ok("mine".into()));
         for (digest, destroyed, why) in [
             ("d2", &["a2", "a3"][..], "the newest one has d1"),
             ("d1", &["a2"], "use: --destroyed a2,a3"),
@@ -351,7 +374,7 @@ mod tests {
             let result = approve(&all, digest, destroyed).unwrap_err();
             assert!(result.contains(why) && result.contains("Nothing is changed"), "{result}");
         }
-        let others = approve(&json!({ "items": [recovery("other")] }), "d1", &["a2", "a3"]).unwrap_err();
+        let others = approve(&[recovery("other")], "d1", &["a2", "a3"]).unwrap_err();
         assert!(others.ends_with("kubectl synod admin recover shop"), "{others}");
     }
 }

@@ -8,8 +8,10 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use k8s_openapi::api::core::v1::{Event, Pod};
 use k8s_openapi::jiff::Timestamp;
-use serde_json::Value;
+use kube::ResourceExt;
+use serde_json::{Value, json};
 
 use super::{Cluster, Format, PluginError, why};
 use synod_operator::model::names::{CONTAINER, LABEL_CLUSTER, PORT_HEALTH};
@@ -37,9 +39,9 @@ pub(super) fn run(cluster: &Cluster, to: Option<&Path>) -> Result<String, Plugin
     })?;
     let mut bundle = Bundle { folder, missing: Vec::new() };
     bundle.add("collected.txt", Ok(format!("{}\n", Timestamp::now())))?;
-    let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
+    let namespace = object.namespace();
     let qualified_name = format!("{namespace}/{}", cluster.name);
-    bundle.add("paxoscluster.json", Ok(to_pretty_json(object.clone())))?;
+    bundle.add("paxoscluster.json", Ok(to_pretty_json(object.manifest.clone())))?;
     bundle.add("why.txt", why::explain(cluster))?;
     let args = super::ClusterArgs { cluster: cluster.clone(), output: Format::Text };
     bundle.add("status.txt", super::status(&args))?;
@@ -50,37 +52,33 @@ pub(super) fn run(cluster: &Cluster, to: Option<&Path>) -> Result<String, Plugin
     // One kind at a time: without permission to read one of them, kubectl fails for all that it is asked for at once.
     let mut objects = Vec::new();
     for kind in OBJECTS {
-        match kubectl.json(&["get", kind, "-l", &selector]) {
-            Ok(mut list) => {
-                objects.extend(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
-            }
+        match kubectl.list::<Value>(&[kind, "-l", &selector]) {
+            Ok(list) => objects.extend(list),
             Err(why) => bundle.missing.push(format!("{kind} in objects.json: {why}")),
         }
     }
     let mut names: BTreeSet<String> = objects.iter().filter_map(name_of).collect();
     bundle.add("objects.json", Ok(to_pretty_json(Value::Array(objects))))?;
-    let recoveries = kubectl.json(&["get", "paxosrecoveries.synod.dev"]).map(|mut list| {
-        let mut all = list["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
+    let recoveries = kubectl.list::<Value>(&["paxosrecoveries.synod.dev"]).map(|mut all| {
         all.retain(|recovery| recovery["spec"]["clusterRef"]["name"] == *cluster.name);
         names.extend(all.iter().filter_map(name_of));
         to_pretty_json(Value::Array(all))
     });
     bundle.add("recoveries.json", recoveries)?;
-    let listed = kubectl.json(&["get", "events", "--sort-by=.metadata.creationTimestamp"]);
+    let listed = kubectl.list::<Event>(&["events", "--sort-by=.metadata.creationTimestamp"]);
     bundle.add("events.txt", listed.map(|list| format_events(&list, &cluster.name, &names)))?;
     bundle.add("nodes.txt", kubectl.run(&["get", "nodes", "-o", "wide"]))?;
     match cluster.pods() {
         Ok(pods) => pods.iter().try_for_each(|pod| bundle.collect_member(cluster, pod))?,
         Err(why) => bundle.missing.push(format!("what the members say: {why}")),
     }
-    let operators = kubectl.json(&["get", "pods", "-A", "-l", "app.kubernetes.io/name=synod-operator"]);
-    for pod in operators.iter().filter_map(|found| found["items"].as_array()).flatten() {
-        let text = |key: &str| pod["metadata"][key].as_str().unwrap_or_default().to_owned();
-        let (name, namespace) = (text("name"), text("namespace"));
+    let operators = kubectl.list::<Pod>(&["pods", "-A", "-l", "app.kubernetes.io/name=synod-operator"]);
+    for pod in operators.iter().flatten() {
+        let (name, namespace) = (pod.name_any(), pod.namespace().unwrap_or_default());
         let log = kubectl.in_namespace(&namespace).run(&["logs", &name, LOG_TAIL_FLAG]);
         bundle.add(&format!("operator-{name}.log"), log.map(|log| filter_log(&log, &qualified_name)))?;
     }
-    bundle.add("operator.json", operators.map(to_pretty_json))?;
+    bundle.add("operator.json", operators.map(|pods| to_pretty_json(json!({ "items": pods }))))?;
     bundle.finish(&cluster.name)
 }
 
@@ -90,17 +88,17 @@ fn name_of(object: &Value) -> Option<String> {
 
 /// The Events of a cluster and its objects, of which `names` are those that exist now, a line each. Times can be compared
 /// with those of the logs.
-fn format_events(list: &Value, cluster: &str, names: &BTreeSet<String>) -> String {
+fn format_events(events: &[Event], cluster: &str, names: &BTreeSet<String>) -> String {
     // Matches the names of this cluster's pods and PVCs, including deleted ones.
     let numbered = |name: &str| {
         let rest = name.strip_prefix("data-").unwrap_or(name).strip_prefix(cluster)?.strip_prefix('-')?;
         (!rest.is_empty() && rest.bytes().all(|b| b.is_ascii_digit())).then_some(())
     };
-    let word = |value: &Value| value.as_str().unwrap_or("-").to_owned();
+    let word = |value: &Option<String>| value.as_deref().unwrap_or("-").to_owned();
     let mut text = "LAST, UTC            COUNT  TYPE     REASON, OBJECT, MESSAGE\n".to_owned();
-    for event in list["items"].as_array().into_iter().flatten() {
-        let object = &event["involvedObject"];
-        let (kind, name, reason) = (word(&object["kind"]), word(&object["name"]), word(&event["reason"]));
+    for event in events {
+        let object = &event.involved_object;
+        let (kind, name, reason) = (word(&object.kind), word(&object.name), word(&event.reason));
         let is_ours = match kind.as_str() {
             "PaxosCluster" => name == cluster,
             _ => name == cluster || names.contains(&name) || numbered(&name).is_some(),
@@ -108,19 +106,21 @@ fn format_events(list: &Value, cluster: &str, names: &BTreeSet<String>) -> Strin
         if !is_ours {
             continue;
         }
-        let of_sidecar = word(&object["fieldPath"]).ends_with(&format!("{{{CONTAINER}}}"));
+        let of_sidecar = word(&object.field_path).ends_with(&format!("{{{CONTAINER}}}"));
         let message = match QUOTING_REASONS.contains(&reason.as_str()) && !of_sidecar {
             true => REDACTED.to_owned(),
-            false => word(&event["message"]).replace('\n', " "),
+            false => word(&event.message).replace('\n', " "),
         };
-        let times = [&event["lastTimestamp"], &event["eventTime"], &event["metadata"]["creationTimestamp"]];
-        // Some have fractions of a second.
-        let last = times.into_iter().find_map(|time| time.as_str()?.get(..19)).unwrap_or("-");
-        let count = event["count"].as_u64().unwrap_or(1);
-        let line = format!(
-            "{last:<19}  {count:>5}  {:<7}  {reason} {kind}/{name}: {message}\n",
-            word(&event["type"])
-        );
+        let times = [
+            event.last_timestamp.as_ref().map(|time| time.0),
+            event.event_time.as_ref().map(|time| time.0),
+            event.creation_timestamp().map(|time| time.0),
+        ];
+        let last =
+            times.into_iter().flatten().next().map_or("-".into(), |time| time.strftime("%FT%T").to_string());
+        let count = event.count.unwrap_or(1);
+        let line =
+            format!("{last:<19}  {count:>5}  {:<7}  {reason} {kind}/{name}: {message}\n", word(&event.type_));
         text.push_str(&line);
     }
     text
@@ -166,8 +166,8 @@ impl Bundle {
         if let Ok(log) = kubectl.run(&["logs", pod, "-c", CONTAINER, LOG_TAIL_FLAG, "--previous"]) {
             self.add(&format!("{pod}.previous.log"), Ok(log))?;
         }
-        let metrics = kubectl.json(&["get", "pod", pod]).and_then(|found| {
-            let namespace = found["metadata"]["namespace"].as_str().unwrap_or_default();
+        let metrics = kubectl.json::<Pod>(&["get", "pod", pod]).and_then(|found| {
+            let namespace = found.namespace().unwrap_or_default();
             let path = format!("/api/v1/namespaces/{namespace}/pods/{pod}:{PORT_HEALTH}/proxy/metrics");
             kubectl.run(&["get", "--raw", &path])
         });
@@ -231,7 +231,6 @@ fn redact(value: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
 
     #[test]
     fn operators_log_names_no_other_cluster() {
@@ -247,9 +246,11 @@ mod tests {
         let event = |kind: &str, name: &str, reason: &str, container: &str, message: &str| {
             let object =
                 json!({ "kind": kind, "name": name, "fieldPath": format!("spec.containers{{{container}}}") });
-            json!({ "involvedObject": object, "reason": reason, "message": message, "type": "Warning" })
+            let event =
+                json!({ "involvedObject": object, "reason": reason, "message": message, "type": "Warning" });
+            serde_json::from_value::<Event>(event).unwrap()
         };
-        let list = json!({ "items": [
+        let list = [
             event("Pod", "shop-7", "Unhealthy", "web", "probe said hunter2"),
             event("Pod", "shop-1", "Unhealthy", "synod", "it is behind"),
             event("PersistentVolumeClaim", "data-shop-1", "Resizing", "", "it grows"),
@@ -257,7 +258,7 @@ mod tests {
             event("PaxosCluster", "shop-1", "Growing", "", "of another team"),
             event("Pod", "shop-eu-1", "Killing", "", "of another team"),
             event("Pod", "shopping-1", "Killing", "", "of another team"),
-        ] });
+        ];
         let text = format_events(&list, "shop", &["shop-peers".to_owned()].into());
         assert!(!text.contains("hunter2") && !text.contains("another team"), "{text}");
         for kept in ["Unhealthy Pod/shop-7: (left out)", "it is behind", "it grows", "no address"] {

@@ -2,8 +2,10 @@
 
 use comfy_table::{ContentArrangement, Table, presets};
 use serde_json::Value;
+use synod_operator::crd::{Condition, ConditionType, PaxosClusterStatus};
 
 use super::PluginError;
+use super::object::{ClusterObject, is_true};
 
 const WIDTH: u16 = 80;
 
@@ -45,79 +47,55 @@ fn yes_or_no(value: &Value) -> &'static str {
     }
 }
 
-/// Whether no operator has reconciled the current spec of a PaxosCluster.
-pub(super) fn is_unreconciled(object: &Value) -> bool {
-    object["status"]["observedGeneration"] != object["metadata"]["generation"]
+/// Formats a value as text; `-` for an absent or empty one.
+fn or_dash(value: Option<impl ToString>) -> String {
+    value.map(|value| value.to_string()).filter(|text| !text.is_empty()).unwrap_or_else(|| "-".into())
+}
+
+fn describe_condition(condition: &Condition) -> String {
+    format!("{}: {}", condition.reason, condition.message)
 }
 
 /// The cluster from the operator's view, and each member from its own.
-pub(super) fn status(object: &Value, responses: &[Response]) -> String {
-    let (spec, status) = (&object["spec"], &object["status"]);
+pub(super) fn status(object: &ClusterObject, responses: &[Response]) -> String {
+    let status = &object.status;
     let mut summary = table();
     let mut row = |name: &str, value: String| {
         summary.add_row(vec![name.to_owned(), value]);
     };
-    row(
-        "Cluster",
-        format!("{} ({})", format_scalar(&object["metadata"]["name"]), format_scalar(&status["clusterId"])),
-    );
-    if is_unreconciled(object) {
+    row("Cluster", format!("{} ({})", object.name(), or_dash(status.cluster_id.as_ref())));
+    if !object.is_reconciled() {
         row("Operator", "none has reconciled the current spec yet; the following may be stale".into());
     }
-    let [ready, available, stalled, degraded] =
-        ["Ready", "Available", "Stalled", "Degraded"].map(|kind| condition(status, kind));
-    let is = |c: &Option<&Value>| c.is_some_and(|c| c["status"] == "True");
-    let describe = |c: &Option<&Value>| {
-        c.map_or_else(
-            || "-".into(),
-            |c| format!("{}: {}", format_scalar(&c["reason"]), format_scalar(&c["message"])),
-        )
-    };
-    row("Ready", if is(&ready) { "yes".into() } else { describe(&ready) });
+    let ready = object.condition(ConditionType::Ready);
+    row("Ready", or_dash(ready.map(|c| if is_true(c) { "yes".into() } else { describe_condition(c) })));
+    let available = object.condition(ConditionType::Available);
     row(
         "Available",
-        if is(&available) {
-            format_scalar(&available.unwrap_or(&Value::Null)["message"])
-        } else {
-            describe(&available)
-        },
+        or_dash(available.map(|c| if is_true(c) { c.message.clone() } else { describe_condition(c) })),
     );
-    for (name, condition) in [("Stalled", stalled), ("Degraded", degraded)] {
-        if is(&condition) {
-            row(name, describe(&condition));
+    for kind in [ConditionType::Stalled, ConditionType::Degraded] {
+        if let Some(condition) = object.condition(kind).filter(|condition| is_true(condition)) {
+            row(kind.as_str(), describe_condition(condition));
         }
     }
-    row(
-        "Members",
-        format!(
-            "{} wanted, {} vote, {} pods ready",
-            format_scalar(&spec["replicas"]),
-            format_scalar(&status["voters"]),
-            format_scalar(&status["readyReplicas"])
-        ),
-    );
-    let members = status["members"].as_array().into_iter().flatten();
-    let zone = members.filter(|m| m["leader"] == true).find_map(|m| m["zone"].as_str());
+    let wanted = or_dash(object.spec().ok().map(|spec| spec.replicas));
+    row("Members", format!("{wanted} wanted, {} vote, {} pods ready", status.voters, status.ready_replicas));
+    let zone = status.members.iter().filter(|member| member.leader).find_map(|member| member.zone.as_ref());
     let zone = zone.map(|zone| format!(" in zone {zone}")).unwrap_or_default();
-    row("Leader", format!("{}{zone}", format_scalar(&status["leader"])));
-    row("Configuration", format!("version {}", format_scalar(&status["configVersion"])));
+    row("Leader", format!("{}{zone}", or_dash(status.leader.as_ref())));
+    row("Configuration", format!("version {}", or_dash(status.config_version)));
     // The operator's position is up to 30 s old.
     let active = responses.iter().flat_map(|(_, response)| response).filter(|m| m["state"] == "active");
-    let indexes = active.map(|member| &member["last_index"]).chain([&status["lastIndex"]]);
-    row("Last index", format_scalar(&indexes.filter_map(Value::as_u64).max().into()));
-    redundancy(status).chain(succession(status)).for_each(|(name, value)| row(name, value));
-    let operation = &status["operation"];
-    if operation.is_object() {
-        let at = operation["member"].as_str().map(|pod| format!(" of {pod}")).unwrap_or_default();
-        row(
-            "Operation",
-            format!(
-                "{}{at}, since {}",
-                format_scalar(&operation["type"]),
-                format_scalar(&operation["startedAt"])
-            ),
-        );
-        row("Waits for", format_scalar(&operation["waitingFor"]));
+    let indexes = active.filter_map(|member| member["last_index"].as_i64()).chain(status.last_index);
+    row("Last index", or_dash(indexes.max()));
+    for (name, value) in redundancy(object).into_iter().chain(succession(status)) {
+        row(name, value);
+    }
+    if let Some(operation) = &status.operation {
+        let at = operation.member.as_ref().map(|pod| format!(" of {pod}")).unwrap_or_default();
+        row("Operation", format!("{:?}{at}, since {}", operation.kind, operation.started_at.0));
+        row("Waits for", or_dash(Some(&operation.waiting_for)));
     } else {
         row("Operation", "none".into());
     }
@@ -125,66 +103,56 @@ pub(super) fn status(object: &Value, responses: &[Response]) -> String {
 }
 
 /// Rows about the zones, the backup, tiering, and the copies that may have deleted entries.
-fn redundancy(status: &Value) -> impl Iterator<Item = (&'static str, String)> {
-    let zones = condition(status, "ZoneRedundant").map(|zones| ("Zones", format_scalar(&zones["message"])));
-    let backup = condition(status, "BackupReady").map(|backup| ("Backup", backup_state(backup)));
-    let history = status.get("history").map(|history| {
-        let state = match (history["tiered"] == true, history["dependsOnArchive"] == true) {
+fn redundancy(object: &ClusterObject) -> Vec<(&'static str, String)> {
+    let mut rows = Vec::new();
+    rows.extend(object.condition(ConditionType::ZoneRedundant).map(|zones| ("Zones", zones.message.clone())));
+    rows.extend(object.condition(ConditionType::BackupReady).map(|backup| ("Backup", backup_state(backup))));
+    if let Some(history) = &object.status.history {
+        let state = match (history.tiered, history.depends_on_archive) {
             (true, _) => "tiered",
             (false, true) => "being downloaded",
             (false, false) => "not tiered yet",
         };
         let [local, remote] =
-            ["localBytes", "remoteBytes"].map(|key| history[key].as_u64().unwrap_or(0).div_ceil(1 << 20));
-        ("History", format!("{state}: {local} MiB local, {remote} MiB remote"))
-    });
-    let unclean = status["retention"]["uncleanCopies"].as_array().into_iter().flatten();
-    [zones, backup, history]
-        .into_iter()
-        .flatten()
-        .chain(unclean.map(|copy| ("Not purged", format_scalar(copy))))
+            [history.local_bytes, history.remote_bytes].map(|bytes| bytes.unsigned_abs().div_ceil(1 << 20));
+        rows.push(("History", format!("{state}: {local} MiB local, {remote} MiB remote")));
+    }
+    let unclean = object.status.retention.iter().flat_map(|retention| &retention.unclean_copies);
+    rows.extend(unclean.map(|copy| ("Not purged", copy.clone())));
+    rows
 }
 
 /// Rows about the log that takes over from this one, and about the archive that a standby or a restore reads.
-fn succession(status: &Value) -> Vec<(&'static str, String)> {
-    let (demotion, restore, mut rows) = (&status["demotion"], &status["restore"], Vec::new());
-    if demotion.is_object() {
-        let [phase, successor, index] =
-            ["phase", "successor", "index"].map(|key| format_scalar(&demotion[key]));
-        rows.push(("Demotion", format!("{phase} at index {index}, for the log {successor}")));
+fn succession(status: &PaxosClusterStatus) -> Vec<(&'static str, String)> {
+    let mut rows = Vec::new();
+    if let Some(demotion) = &status.demotion {
+        let text =
+            format!("{:?} at index {}, for the log {}", demotion.phase, demotion.index, demotion.successor);
+        rows.push(("Demotion", text));
     }
-    if restore.is_object() && status["clusterId"].is_null() {
-        let [source, log, phase] =
-            ["source", "sourceClusterId", "phase"].map(|key| format_scalar(&restore[key]));
+    let Some(restore) = &status.restore else { return rows };
+    if status.cluster_id.is_none() {
+        let (source, log) = (or_dash(Some(&restore.source)), or_dash(restore.source_cluster_id.as_ref()));
         rows.push(("Source", format!("{source} ({log})")));
-        let mut position = format!("{phase}, at index {}", format_scalar(&restore["progress"]["index"]));
-        position.extend(restore["lagSeconds"].as_u64().map(|lag| format!(", {lag} s behind the archive")));
-        position.extend(
-            restore["sourceSilenceSeconds"]
-                .as_u64()
-                .map(|age| format!("; the source has been silent for at least {age} s")),
-        );
+        let index = or_dash(restore.progress.as_ref().map(|progress| progress.index));
+        let mut position = format!("{:?}, at index {index}", restore.phase);
+        position.extend(restore.lag_seconds.map(|lag| format!(", {lag} s behind the archive")));
+        let silence = restore.source_silence_seconds;
+        position.extend(silence.map(|age| format!("; the source has been silent for at least {age} s")));
         rows.push(("Restore", position));
     }
-    rows.extend(
-        restore["warnings"].as_array().into_iter().flatten().map(|text| ("Warning", format_scalar(text))),
-    );
+    rows.extend(restore.warnings.iter().map(|text| ("Warning", text.clone())));
     rows
 }
 
 /// [`succession`] as lines of text.
-pub(super) fn succession_lines(status: &Value) -> String {
+pub(super) fn succession_lines(status: &PaxosClusterStatus) -> String {
     succession(status).iter().map(|(name, value)| format!("{name}: {value}\n")).collect()
 }
 
 /// The condition `BackupReady` as text.
-pub(super) fn backup_state(condition: &Value) -> String {
-    let text = |key: &str| condition[key].as_str().unwrap_or_default();
-    if text("status") == "True" {
-        "working".into()
-    } else {
-        format!("{}: {}", text("reason"), text("message"))
-    }
+pub(super) fn backup_state(condition: &Condition) -> String {
+    if is_true(condition) { "working".into() } else { describe_condition(condition) }
 }
 
 /// A row for each pod, and below them why a member is not ready.
@@ -218,24 +186,21 @@ fn pods_table(responses: &[Response]) -> String {
     text
 }
 
-pub(super) fn condition<'a>(status: &'a Value, kind: &str) -> Option<&'a Value> {
-    status["conditions"].as_array()?.iter().find(|c| c["type"] == kind)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::object::example;
     use serde_json::json;
 
-    fn cluster() -> Value {
-        json!({
+    fn cluster() -> ClusterObject {
+        example(json!({
             "metadata": { "name": "demo" },
             "spec": { "replicas": 5 },
             "status": {
                 "clusterId": "6f1c0b4e-0000-4000-8000-000000000000", "voters": 3, "readyReplicas": 4,
                 "leader": "demo-1", "configVersion": 4, "lastIndex": 20000,
                 "operation": {
-                    "type": "Grow", "member": "demo-3", "startedAt": "2026-11-22T07:00:00Z",
+                    "id": "1", "type": "Grow", "member": "demo-3", "startedAt": "2026-11-22T07:00:00Z",
                     "waitingFor": "demo-3 catches up with the log",
                 },
                 "conditions": [
@@ -243,7 +208,7 @@ mod tests {
                     { "type": "Available", "status": "True", "reason": "QuorumAvailable", "message": "3 of 3 voters are reachable" },
                 ],
             },
-        })
+        }))
     }
 
     #[test]
@@ -266,10 +231,14 @@ mod tests {
 
     #[test]
     fn lag_is_shown_until_the_standby_has_a_log() {
-        let restore = json!({ "phase": "Following", "progress": { "index": 7 }, "lagSeconds": 90 });
-        assert!(succession_lines(&json!({ "restore": restore })).contains("at index 7, 90 s behind"));
+        let restore = json!({
+            "phase": "Following", "progress": { "index": 7, "percent": 100 }, "lagSeconds": 90, "newClusterId": "a",
+            "memberId": "a1",
+        });
+        let lines = |status: Value| succession_lines(&serde_json::from_value(status).unwrap());
+        assert!(lines(json!({ "restore": restore })).contains("at index 7, 90 s behind"));
         let demotion = json!({ "phase": "Forced", "successor": "b", "index": 9 });
         let later = json!({ "restore": restore, "clusterId": "a", "demotion": demotion });
-        assert_eq!(succession_lines(&later), "Demotion: Forced at index 9, for the log b\n");
+        assert_eq!(lines(later), "Demotion: Forced at index 9, for the log b\n");
     }
 }

@@ -52,7 +52,7 @@ impl Ui {
     /// Serves until the process is ended.
     pub(super) fn run(&self) -> Result<String, PluginError> {
         let object = self.cluster.object()?;
-        let namespace = object["metadata"]["namespace"].as_str().unwrap_or_default();
+        let namespace = object.namespace();
         let pods = PodList { names: self.cluster.pods()?, refresh_time: Some(Instant::now()) };
         let backend = Arc::new(PodBackend {
             title: format!("{namespace}/{}", self.cluster.name),

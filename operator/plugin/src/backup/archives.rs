@@ -3,12 +3,18 @@
 use std::time::Duration;
 
 use clap::Args;
+use k8s_openapi::api::core::v1::{
+    Container, Pod, PodSpec, ResourceRequirements, SecretVolumeSource, SecurityContext, Volume,
+};
+use kube::api::ObjectMeta;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::spec::backup_of;
 use super::{reject, text};
+use crate::object::ClusterObject;
 use crate::{ClusterArgs, Kubectl, PluginError, RESOURCE, poll_for};
+use synod_operator::build::parts::{hardened, non_root_pod, quantities, read_only_mount, words};
 use synod_operator::crd::StoreAccess;
 use synod_operator::model::backup::{ArchiveLocation, SecretPurpose};
 use synod_operator::model::names::CONTAINER;
@@ -80,7 +86,7 @@ impl Archives {
                 listed => return listed,
             }
         }
-        let pod = self.pod(&location, &command)?.to_string();
+        let pod = json!(self.pod(&location, &command)?).to_string();
         let pod = kubectl.run_with_input(&["create", "-f", "-", "-o", "name"], Some(&pod))?;
         eprintln!("... listing {location} in the temporary {}", pod.trim());
         let output = read_output(kubectl, pod.trim());
@@ -94,7 +100,7 @@ impl Archives {
     fn store(&self) -> Result<Value, PluginError> {
         let cluster = &self.args.cluster;
         if self.url.is_none() {
-            return match cluster.kubectl.find(RESOURCE, &cluster.name)? {
+            return match cluster.kubectl.find::<ClusterObject>(RESOURCE, &cluster.name)? {
                 Some(object) => backup_of(&object).cloned(),
                 None => reject(format!(
                     "there is no PaxosCluster {} here: name its store with --url, --endpoint, --credentials and --encryption",
@@ -110,7 +116,7 @@ impl Archives {
     }
 
     /// A pod that runs `command`, and meets the Pod Security Standard `restricted`.
-    fn pod(&self, location: &ArchiveLocation, command: &[String]) -> Result<Value, PluginError> {
+    fn pod(&self, location: &ArchiveLocation, command: &[String]) -> Result<Pod, PluginError> {
         let cluster = &self.args.cluster;
         let Some(image) = self.image.clone().or_else(|| cluster.kubectl.sidecar_image()) else {
             return reject(
@@ -121,22 +127,41 @@ impl Archives {
         for (purpose, secret) in location.secrets() {
             let name = <&str>::from(purpose);
             // Optional, so that a missing Secret is an error of the command, and not a pod that never starts.
-            volumes.push(json!({ "name": name, "secret": { "secretName": secret, "optional": true } }));
-            mounts.push(json!({ "name": name, "mountPath": purpose.mount_path(secret), "readOnly": true }));
+            let source = SecretVolumeSource {
+                secret_name: Some(secret.into()),
+                optional: Some(true),
+                ..Default::default()
+            };
+            volumes.push(Volume { name: name.into(), secret: Some(source), ..Volume::default() });
+            mounts.push(read_only_mount(name, &purpose.mount_path(secret)));
         }
-        Ok(json!({
-            "apiVersion": "v1", "kind": "Pod", "metadata": { "generateName": format!("{}-archives-", cluster.name) },
-            "spec": {
-                "restartPolicy": "Never", "activeDeadlineSeconds": POD_TIMEOUT.as_secs(), "volumes": volumes,
-                "serviceAccountName": self.service_account, "automountServiceAccountToken": false, "enableServiceLinks": false,
-                "securityContext": { "runAsNonRoot": true, "seccompProfile": { "type": "RuntimeDefault" } },
-                "containers": [{
-                    "name": CONTAINER, "image": image, "command": ["synod"], "args": command, "volumeMounts": mounts,
-                    "resources": { "requests": { "cpu": "50m", "memory": "64Mi" } },
-                    "securityContext": { "allowPrivilegeEscalation": false, "capabilities": { "drop": ["ALL"] } },
-                }],
-            },
-        }))
+        let requests = quantities(&[("cpu", "50m"), ("memory", "64Mi")]);
+        let container = Container {
+            name: CONTAINER.into(),
+            image: Some(image),
+            command: words(&["synod"]),
+            args: Some(command.to_vec()),
+            volume_mounts: Some(mounts),
+            resources: Some(ResourceRequirements { requests, ..ResourceRequirements::default() }),
+            security_context: Some(SecurityContext { read_only_root_filesystem: None, ..hardened() }),
+            ..Container::default()
+        };
+        let spec = PodSpec {
+            restart_policy: Some("Never".into()),
+            active_deadline_seconds: Some(POD_TIMEOUT.as_secs().cast_signed()),
+            volumes: Some(volumes),
+            service_account_name: self.service_account.clone(),
+            automount_service_account_token: Some(false),
+            enable_service_links: Some(false),
+            security_context: Some(non_root_pod()),
+            containers: vec![container],
+            ..PodSpec::default()
+        };
+        let metadata = ObjectMeta {
+            generate_name: Some(format!("{}-archives-", cluster.name)),
+            ..ObjectMeta::default()
+        };
+        Ok(Pod { metadata, spec: Some(spec), status: None })
     }
 }
 
@@ -160,8 +185,10 @@ fn list_command(location: &ArchiveLocation, format: &str) -> Vec<String> {
 /// Waits until a pod has ended, and returns what it has printed.
 fn read_output(kubectl: &Kubectl, pod: &str) -> Result<String, PluginError> {
     let exit_code = poll_for(POD_TIMEOUT, || {
-        Ok(kubectl.json(&["get", pod])?["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"]
-            .as_i64())
+        let containers =
+            kubectl.json::<Pod>(&["get", pod])?.status.and_then(|status| status.container_statuses);
+        Ok(containers
+            .and_then(|containers| Some(containers.first()?.state.as_ref()?.terminated.as_ref()?.exit_code)))
     })?;
     let Some(exit_code) = exit_code else {
         return reject(format!(

@@ -1,13 +1,17 @@
 //! `kubectl synod admin promote`: an unplanned failover, to a standby or to a restore that waits for its source.
 
 use clap::Args;
-use serde_json::Value;
 
 use super::member::{Member, Phase};
-use super::watch::{describe_position, has_log};
-use super::{elements, reject, text};
+use super::reject;
+use super::watch::describe_position;
+use crate::object::ClusterObject;
 use crate::{Cluster, ClusterArgs, PluginError, RESOURCE};
+use synod_operator::crd::{RestorePhase, RestoreStatus};
 use synod_operator::model::names::{ANNOTATION_FORCE_TAKEOVER, ANNOTATION_SUCCESSOR};
+
+/// The reason of a restore whose source has handed over to another log.
+const SUPERSEDED: &str = "Superseded";
 
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
@@ -28,35 +32,36 @@ impl Promote {
     pub(crate) fn run(&self) -> Result<String, PluginError> {
         let (cluster, name) = (&self.args.cluster, &self.args.cluster.name);
         let mut object = cluster.object()?;
-        if object["spec"]["restoreFrom"].is_object() && !has_log(&object) {
+        if object.spec()?.restore_from.is_some() && !object.has_log() {
             object = cluster.watch(|object| {
                 // A standby that replaces one which was lost after the commit finds its source superseded.
-                let restore = &object["status"]["restore"];
-                has_log(object)
-                    || restore["reason"] == "Superseded" && restore["sourceClusterId"].is_string()
-                    || ["Following", "WaitingForSource"].contains(&text(&restore["phase"]))
+                let restore = object.restore();
+                object.has_log()
+                    || restore.reason == SUPERSEDED && restore.source_cluster_id.is_some()
+                    || matches!(restore.phase, RestorePhase::Following | RestorePhase::WaitingForSource)
             })?;
         }
-        let successor = text(&object["status"]["restore"]["newClusterId"]);
+        let restore = object.restore();
+        let successor = restore.new_cluster_id.as_str();
         let was_forced =
-            text(&object["metadata"]["annotations"][ANNOTATION_FORCE_TAKEOVER]).starts_with(successor);
-        if successor.is_empty() || has_log(&object) && !(was_forced && self.force) {
+            object.annotation(ANNOTATION_FORCE_TAKEOVER).unwrap_or_default().starts_with(successor);
+        if successor.is_empty() || object.has_log() && !(was_forced && self.force) {
             return reject(format!(
                 "{name} is not a standby, and waits for no source: there is nothing to promote"
             ));
         }
-        let found = self.find_source(&object);
+        let found = self.find_source(&restore);
         let source = found
             .as_ref()
             .filter(|found| found.has_leader)
             .and_then(|found| Member::find(&found.cluster).ok());
-        let source = source.filter(|member| object["status"]["restore"]["sourceClusterId"] == member.log);
-        if !has_log(&object) {
+        let source = source.filter(|member| restore.source_cluster_id.as_ref() == Some(&member.log));
+        if !object.has_log() {
             eprint!(
                 "{}",
-                describe_risks(&object, source.as_ref().map(|source| &source.cluster), found.is_some())
+                describe_risks(&object, source.as_ref().map(|source| &source.cluster), found.is_some())?
             );
-            if object["status"]["restore"]["reason"] == "Superseded" {
+            if restore.reason == SUPERSEDED {
                 eprintln!(
                     "warning: the source has handed over to another log. If that one exists, it is not stopped, and {name} lacks its entries"
                 );
@@ -70,26 +75,25 @@ impl Promote {
             source.iter().try_for_each(|source| drain(source, successor))?;
             cluster.force_takeover(&object)?;
         }
-        let promoted = cluster.watch(has_log)?;
-        source.iter().for_each(|source| demote(source, &promoted["status"]["restore"]));
-        found.iter().for_each(|found| record_successor(&found.cluster, &promoted["status"]["restore"]));
+        let promoted = cluster.watch(ClusterObject::has_log)?;
+        source.iter().for_each(|source| demote(source, &promoted.restore()));
+        found.iter().for_each(|found| record_successor(&found.cluster, &promoted.restore()));
         cluster.revert_restore_from(&promoted)?;
         cluster.watch_restore(self.args.output)
     }
 
-    /// The PaxosCluster of the very log that `object` restores, if it can be read.
-    fn find_source(&self, object: &Value) -> Option<Source> {
-        let restore = &object["status"]["restore"];
+    /// The PaxosCluster of the very log that is restored, if it can be read.
+    fn find_source(&self, restore: &RestoreStatus) -> Option<Source> {
         // The directory of the archives ends in NAMESPACE/NAME.
-        let mut path = text(&restore["source"]).rsplit('/');
+        let mut path = restore.source.rsplit('/');
         let name = path.next()?.to_owned();
         let kubectl = self.args.cluster.kubectl.elsewhere(path.next(), self.source_context.as_deref());
         let found = kubectl
-            .find(RESOURCE, &name)
+            .find::<ClusterObject>(RESOURCE, &name)
             .inspect_err(|error| eprintln!("warning: cannot look for the source: {error}"));
-        let status = found.ok()??["status"].take();
-        let source = Source { cluster: Cluster { name, kubectl }, has_leader: status["leader"].is_string() };
-        (status["clusterId"] == restore["sourceClusterId"]).then_some(source)
+        let status = found.ok()??.status;
+        let source = Source { cluster: Cluster { name, kubectl }, has_leader: status.leader.is_some() };
+        (status.cluster_id == restore.source_cluster_id).then_some(source)
     }
 }
 
@@ -99,11 +103,18 @@ struct Source {
     has_leader: bool,
 }
 
+fn restored_index(restore: &RestoreStatus) -> i64 {
+    restore.progress.as_ref().map_or(0, |progress| progress.index)
+}
+
 /// Has the source's operator demote it as soon as it has a leader.
-fn record_successor(source: &Cluster, restore: &Value) {
-    let index = restore["progress"]["index"].as_u64().unwrap_or(0);
-    let takeover =
-        format!("{}/{}/{index}", text(&restore["sourceClusterId"]), text(&restore["newClusterId"]));
+fn record_successor(source: &Cluster, restore: &RestoreStatus) {
+    let index = restored_index(restore);
+    let takeover = format!(
+        "{}/{}/{index}",
+        restore.source_cluster_id.as_deref().unwrap_or_default(),
+        restore.new_cluster_id
+    );
     if let Err(error) = source.annotate(ANNOTATION_SUCCESSOR, &takeover) {
         eprintln!(
             "warning: cannot annotate {} with {ANNOTATION_SUCCESSOR}={takeover}: {error}",
@@ -144,9 +155,9 @@ fn drain(source: &Member, successor: &str) -> Result<(), PluginError> {
 }
 
 /// Records the takeover in the source's log, and reports what only the source has.
-fn demote(source: &Member, restore: &Value) {
-    let (name, index) = (&source.cluster.name, restore["progress"]["index"].to_string());
-    match source.demotion(&["force", "--successor", text(&restore["newClusterId"]), "--index", &index]) {
+fn demote(source: &Member, restore: &RestoreStatus) {
+    let (name, index) = (&source.cluster.name, restored_index(restore).to_string());
+    match source.demotion(&["force", "--successor", &restore.new_cluster_id, "--index", &index]) {
         Ok(demotion) => match demotion.only_here() {
             Some(entries) => eprintln!("warning: {name} is demoted, and only it has its {entries}"),
             None => eprintln!("... {name} is demoted, and no entry is lost"),
@@ -156,24 +167,27 @@ fn demote(source: &Member, restore: &Value) {
 }
 
 /// What a promotion may lose, whether it stops the source, and what the new log will lack.
-fn describe_risks(object: &Value, reachable_source: Option<&Cluster>, has_source_object: bool) -> String {
-    let (name, spec, restore) =
-        (text(&object["metadata"]["name"]), &object["spec"], &object["status"]["restore"]);
+fn describe_risks(
+    object: &ClusterObject,
+    reachable_source: Option<&Cluster>,
+    has_source_object: bool,
+) -> Result<String, PluginError> {
+    let (name, spec, restore) = (object.name(), object.spec()?, &object.restore());
     let mut lines = vec![format!(
         "{name} has replayed the log {}{}, and will read the rest of its archive. What the source has not archived is lost: its last \
          seconds, or everything since its backup began to fail.",
-        text(&restore["sourceClusterId"]),
+        restore.source_cluster_id.as_deref().unwrap_or_default(),
         describe_position(restore)
     )];
-    let silence = restore["sourceSilenceSeconds"].as_u64();
+    let silence = restore.source_silence_seconds;
     lines.extend(silence.map(|seconds| {
         format!(
             "The archive has not changed for at least {seconds} s; a running source writes to it each minute."
         )
     }));
-    let from = &spec["restoreFrom"];
-    let is_encrypted =
-        from["encryption"].is_object() || from["url"].is_null() && spec["backup"]["encryption"].is_object();
+    let from = spec.restore_from.unwrap_or_default();
+    let has_own_key = spec.backup.as_ref().is_some_and(|backup| backup.access.encryption.is_some());
+    let is_encrypted = from.access.encryption.is_some() || from.url.is_none() && has_own_key;
     lines.push(match reachable_source {
         Some(source) => format!("The source {} runs, and will be demoted. `kubectl synod admin switchover` would be sure to lose nothing.", source.name),
         None if has_source_object => "The source is not reachable. Its operator will demote it when it returns.".into(),
@@ -182,33 +196,37 @@ fn describe_risks(object: &Value, reachable_source: Option<&Cluster>, has_source
                  both logs accept appends."
             .into(),
     });
-    if spec["backup"].is_null() {
+    if spec.backup.is_none() {
         lines.push(format!("warning: {name} has no backup: set spec.backup"));
     }
-    if elements(&spec["access"]["grants"]).is_empty() {
+    if spec.access.is_none_or(|access| access.grants.is_empty()) {
         lines.push(format!(
             "warning: {name} has no grants: remote clients, if you have any, need spec.access"
         ));
     }
-    lines.join("\n") + "\n"
+    Ok(lines.join("\n") + "\n")
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
+
+    use crate::object::example;
 
     use super::*;
 
     #[test]
     fn risks_say_whether_the_source_stops_and_what_the_result_lacks() {
-        let risks = |spec: &Value| describe_risks(&json!({ "spec": spec }), None, false);
+        let risks = |spec: &Value| describe_risks(&example(json!({ "spec": spec })), None, false).unwrap();
         let bare = risks(&json!({ "restoreFrom": { "url": "s3://b" } }));
         assert!(
             ["NOT be stopped", "no backup", "no grants"].iter().all(|part| bare.contains(part)),
             "{bare}"
         );
-        let mut spec =
-            json!({ "backup": { "encryption": {} }, "access": { "grants": [{}] }, "restoreFrom": {} });
+        let mut spec = json!({
+            "backup": { "url": "s3://b", "encryption": { "secretName": "keys" } },
+            "access": { "grants": [{ "name": "web", "allow": ["read"] }] }, "restoreFrom": {},
+        });
         assert!(!risks(&spec).contains("warning"));
         spec["restoreFrom"]["url"] = "s3://other".into();
         assert!(risks(&spec).contains("NOT be stopped"), "the own key says nothing about another store");

@@ -5,10 +5,14 @@
 
 use std::time::Duration;
 
+use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
+use kube::ResourceExt;
+use kube::api::ObjectMeta;
 use serde_json::{Value, json};
 
+use super::reject;
 use super::spec::{backup_of, replacement};
-use super::{elements, reject, text};
+use crate::object::ClusterObject;
 use crate::{Cluster, PluginError, RESOURCE, poll_for};
 use synod_operator::model::names::{ANNOTATION_CONFIRM_RESTORE, ANNOTATION_FORCE_TAKEOVER, LABEL_CLUSTER};
 
@@ -19,19 +23,18 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl Cluster {
     /// Deletes the PaxosCluster `object` **with its PVCs**, and creates it again with this `spec.restoreFrom`.
-    pub(super) fn recreate(&self, object: &Value, from: &Value) -> Result<(), PluginError> {
+    pub(super) fn recreate(&self, object: &ClusterObject, from: &Value) -> Result<(), PluginError> {
         let data =
-            json!({ "manifest": manifest(object, from).to_string(), "uid": object["metadata"]["uid"] });
+            [("manifest".into(), manifest(object, from).to_string()), ("uid".into(), object.uid().into())];
         let name = self.saved_manifest();
-        self.kubectl.apply(
-            &json!({ "apiVersion": "v1", "kind": "ConfigMap", "metadata": { "name": name }, "data": data }),
-        )?;
+        let metadata = ObjectMeta { name: Some(name.clone()), ..ObjectMeta::default() };
+        self.kubectl.apply(&ConfigMap { metadata, data: Some(data.into()), ..ConfigMap::default() })?;
         eprintln!(
             "... deleting {} and its PVCs; meanwhile its manifest is in the ConfigMap {name}",
             self.label()
         );
         let mut objects = vec![format!("{RESOURCE}/{}", self.name)];
-        objects.extend(self.pvcs()?.iter().map(|pvc| format!("pvc/{}", text(&pvc["metadata"]["name"]))));
+        objects.extend(self.pvcs()?.iter().map(|pvc| format!("pvc/{}", pvc.name_any())));
         // In the foreground, so that a manifest that is applied meanwhile cannot adopt the old pods.
         let mut delete = vec!["delete", "--cascade=foreground", "--wait=false", "--ignore-not-found"];
         delete.extend(objects.iter().map(String::as_str));
@@ -42,18 +45,22 @@ impl Cluster {
     /// Completes a [`Cluster::recreate`] that has deleted the PaxosCluster. Returns whether there was one. It deletes no volume.
     pub(super) fn finish_recreation(&self) -> Result<bool, PluginError> {
         let name = self.saved_manifest();
-        let Some(saved) = self.kubectl.find("configmap", &name)? else { return Ok(false) };
-        let is_terminating = |object: &Value| object["metadata"]["deletionTimestamp"].is_string();
-        let is_recreated = poll_for(DELETION_TIMEOUT, || match self.kubectl.find(RESOURCE, &self.name)? {
-            Some(object) if is_terminating(&object) => Ok(None),
-            Some(object) => Ok(Some(object["metadata"]["uid"] != saved["data"]["uid"])),
-            None if self.pvcs()?.iter().any(is_terminating) => Ok(None),
-            // Without --save-config: the user's next `kubectl apply` must find its own record.
-            None => {
-                match self.kubectl.run_with_input(&["create", "-f", "-"], saved["data"]["manifest"].as_str())
-                {
-                    Err(error) if !error.to_string().contains("(AlreadyExists)") => Err(error),
-                    _ => Ok(Some(true)),
+        let Some(saved) = self.kubectl.find::<ConfigMap>("configmap", &name)? else { return Ok(false) };
+        let saved = saved.data.unwrap_or_default();
+        let is_recreated = poll_for(DELETION_TIMEOUT, || {
+            match self.kubectl.find::<ClusterObject>(RESOURCE, &self.name)? {
+                Some(object) if is_terminating(&object.metadata) => Ok(None),
+                Some(object) => Ok(Some(object.metadata.uid.as_ref() != saved.get("uid"))),
+                None if self.pvcs()?.iter().any(|pvc| is_terminating(&pvc.metadata)) => Ok(None),
+                // Without --save-config: the user's next `kubectl apply` must find its own record.
+                None => {
+                    match self
+                        .kubectl
+                        .run_with_input(&["create", "-f", "-"], saved.get("manifest").map(String::as_str))
+                    {
+                        Err(error) if !error.to_string().contains("(AlreadyExists)") => Err(error),
+                        _ => Ok(Some(true)),
+                    }
                 }
             }
         })?;
@@ -68,26 +75,30 @@ impl Cluster {
     }
 
     /// Replaces `spec.restoreFrom` until [`Cluster::revert_restore_from`]. Decisions about the former one are withdrawn.
-    pub(super) fn override_restore_from(&self, object: &Value, from: &Value) -> Result<(), PluginError> {
+    pub(super) fn override_restore_from(
+        &self,
+        object: &ClusterObject,
+        from: &Value,
+    ) -> Result<(), PluginError> {
         let annotations = json!({
             ANNOTATION_ORIGINAL: original(object), ANNOTATION_CONFIRM_RESTORE: null, ANNOTATION_FORCE_TAKEOVER: null,
         });
-        let from = replacement(&object["spec"]["restoreFrom"], from);
+        let from = replacement(object.raw_spec("restoreFrom"), from);
         self.patch(&json!({ "metadata": { "annotations": annotations }, "spec": { "restoreFrom": from } }))
     }
 
     /// Puts the user's `spec.restoreFrom` back. The log must exist.
-    pub(super) fn revert_restore_from(&self, object: &Value) -> Result<(), PluginError> {
+    pub(super) fn revert_restore_from(&self, object: &ClusterObject) -> Result<(), PluginError> {
         if !is_overridden(object) {
             return Ok(());
         }
-        let from = replacement(&object["spec"]["restoreFrom"], &serde_json::from_str(&original(object))?);
+        let from = replacement(object.raw_spec("restoreFrom"), &serde_json::from_str(&original(object))?);
         self.patch(&json!({ "metadata": { "annotations": { ANNOTATION_ORIGINAL: null } }, "spec": { "restoreFrom": from } }))
     }
 
-    pub(super) fn pvcs(&self) -> Result<Vec<Value>, PluginError> {
+    pub(super) fn pvcs(&self) -> Result<Vec<PersistentVolumeClaim>, PluginError> {
         let selector = format!("{LABEL_CLUSTER}={}", self.name);
-        Ok(elements(&self.kubectl.json(&["get", "pvc", "-l", &selector])?["items"]).to_vec())
+        self.kubectl.list(&["pvc", "-l", &selector])
     }
 
     fn saved_manifest(&self) -> String {
@@ -95,42 +106,48 @@ impl Cluster {
     }
 }
 
-/// Whether a command has replaced `spec.restoreFrom`, and not put it back yet.
-pub(super) fn is_overridden(object: &Value) -> bool {
-    object["metadata"]["annotations"][ANNOTATION_ORIGINAL].is_string()
+fn is_terminating(metadata: &ObjectMeta) -> bool {
+    metadata.deletion_timestamp.is_some()
 }
 
-fn original(object: &Value) -> String {
-    let saved = object["metadata"]["annotations"][ANNOTATION_ORIGINAL].as_str();
-    saved.map_or_else(|| object["spec"]["restoreFrom"].to_string(), str::to_owned)
+/// Whether a command has replaced `spec.restoreFrom`, and not put it back yet.
+pub(super) fn is_overridden(object: &ClusterObject) -> bool {
+    object.annotation(ANNOTATION_ORIGINAL).is_some()
+}
+
+fn original(object: &ClusterObject) -> String {
+    let saved = object.annotation(ANNOTATION_ORIGINAL);
+    saved.map_or_else(|| object.raw_spec("restoreFrom").to_string(), str::to_owned)
 }
 
 /// The manifest of `object` with another `spec.restoreFrom`, and without the requests that concerned its former log.
-fn manifest(object: &Value, from: &Value) -> Value {
-    let mut metadata = object["metadata"].as_object().cloned().unwrap_or_default();
-    metadata.retain(|field, _| ["name", "namespace", "labels", "ownerReferences"].contains(&field.as_str()));
-    let mut annotations = object["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
+fn manifest(object: &ClusterObject, from: &Value) -> Value {
+    let ObjectMeta { name, namespace, labels, owner_references, annotations, .. } = object.metadata.clone();
+    let mut annotations = annotations.unwrap_or_default();
     annotations.retain(|key, _| !key.starts_with("synod.dev/"));
-    annotations.insert(ANNOTATION_ORIGINAL.into(), original(object).into());
-    metadata.insert("annotations".into(), annotations.into());
-    let mut spec = object["spec"].clone();
+    annotations.insert(ANNOTATION_ORIGINAL.into(), original(object));
+    let annotations = Some(annotations);
+    let metadata =
+        ObjectMeta { name, namespace, labels, owner_references, annotations, ..ObjectMeta::default() };
+    let mut spec = object.manifest["spec"].clone();
     spec["restoreFrom"] = from.clone();
     // A pinned backup would be forgotten with the status.
     if let Ok(backup) = backup_of(object) {
         spec["backup"] = backup.clone();
     }
-    json!({ "apiVersion": object["apiVersion"], "kind": object["kind"], "metadata": metadata, "spec": spec })
+    json!({ "apiVersion": object.manifest["apiVersion"], "kind": object.manifest["kind"], "metadata": metadata, "spec": spec })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::object::example;
 
     #[test]
     fn manifest_has_the_pinned_backup() {
         let status = json!({ "history": { "pinnedBackup": { "url": "s3://old" } } });
         let object = json!({ "spec": { "backup": { "url": "s3://new" } }, "status": status });
-        assert_eq!(manifest(&object, &json!({}))["spec"]["backup"]["url"], "s3://old");
+        assert_eq!(manifest(&example(object), &json!({}))["spec"]["backup"]["url"], "s3://old");
     }
 
     #[test]
@@ -140,7 +157,7 @@ mod tests {
             "metadata": { "name": "shop", "uid": "1", "labels": { "team": "a" }, "annotations": annotations },
             "spec": { "replicas": 5, "restoreFrom": { "ifEmpty": "Create" } },
         });
-        let twice = manifest(&manifest(&object, &json!({})), &json!({ "standby": true }));
+        let twice = manifest(&example(manifest(&example(object), &json!({}))), &json!({ "standby": true }));
         assert_eq!(twice["spec"], json!({ "replicas": 5, "restoreFrom": { "standby": true } }));
         let annotations =
             json!({ "meta.helm.sh/release-name": "shop", ANNOTATION_ORIGINAL: r#"{"ifEmpty":"Create"}"# });

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use super::member::Member;
 use super::{in_place, reject, spec};
 use crate::kubectl::to_yaml;
+use crate::object::ClusterObject;
 use crate::{Cluster, ClusterArgs, PluginError};
 use synod_operator::model::names::{ANNOTATION_IGNORE_ARCHIVE, ClusterId, LABEL_CLUSTER};
 
@@ -97,7 +98,7 @@ impl Restore {
         source.kubectl.create(&manifest)?;
         if manifest["spec"]["backup"].is_object() {
             // The user has just named the source, so the archive of an earlier log with the copy's name must not replace it.
-            copy.annotate(ANNOTATION_IGNORE_ARCHIVE, super::text(&copy.object()?["metadata"]["uid"]))?;
+            copy.annotate(ANNOTATION_IGNORE_ARCHIVE, copy.object()?.uid())?;
         }
         copy.watch_restore(self.args.output)
     }
@@ -117,9 +118,9 @@ impl Restore {
     }
 
     /// A PaxosCluster like `source`, whose log is created from the source's archive.
-    fn manifest(&self, source: &Value, to: &str) -> Result<Value, PluginError> {
+    fn manifest(&self, source: &ClusterObject, to: &str) -> Result<Value, PluginError> {
         // The printed manifest of a standby may be for another namespace.
-        if source["metadata"]["name"] == to && (self.apply || !self.standby) {
+        if source.name() == to && (self.apply || !self.standby) {
             return reject(format!(
                 "{to} exists: choose another name with --to; if it has lost all its volumes, use --in-place"
             ));
@@ -128,10 +129,10 @@ impl Restore {
         // A standby names no log, so that it follows its source through a recovery or a restore.
         if self.standby {
             from["standby"] = true.into();
-        } else if let Some(log) = source["status"].get("clusterId") {
-            from["clusterId"] = log.clone();
+        } else if let Some(log) = &source.status.cluster_id {
+            from["clusterId"] = log.clone().into();
         }
-        let mut spec = source["spec"].as_object().cloned().unwrap_or_default();
+        let mut spec = source.manifest["spec"].as_object().cloned().unwrap_or_default();
         spec.insert("restoreFrom".into(), self.with_choices(from));
         spec.remove("paused");
         // Provided certificates name the original's pods.
@@ -153,9 +154,9 @@ impl Restore {
         {
             access.remove("external");
         }
-        let metadata = json!({ "name": to, "namespace": source["metadata"]["namespace"] });
+        let metadata = json!({ "name": to, "namespace": source.metadata.namespace });
         Ok(
-            json!({ "apiVersion": source["apiVersion"], "kind": source["kind"], "metadata": metadata, "spec": spec }),
+            json!({ "apiVersion": source.manifest["apiVersion"], "kind": source.manifest["kind"], "metadata": metadata, "spec": spec }),
         )
     }
 }
@@ -205,7 +206,9 @@ mod tests {
                 "restoreFrom": { "ifEmpty": "Create" },
             },
         });
-        restore.manifest(&source, restore.to.as_deref().unwrap()).map_err(|error| error.to_string())
+        restore
+            .manifest(&crate::object::example(source), restore.to.as_deref().unwrap())
+            .map_err(|error| error.to_string())
     }
 
     #[test]

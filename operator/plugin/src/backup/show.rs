@@ -2,13 +2,12 @@
 
 use clap::Args;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::member::Member;
 use super::spec::backup_of;
 use crate::{ClusterArgs, PluginError, tables};
-use synod_operator::crd::{BackupStatus, RestorableRange};
+use synod_operator::crd::{BackupStatus, Condition, ConditionType, RestorableRange};
 
 #[derive(Debug, Args)]
 pub(crate) struct Backup {
@@ -30,10 +29,13 @@ impl Backup {
     pub(crate) fn run(&self) -> Result<String, PluginError> {
         let cluster = &self.args.cluster;
         let object = cluster.object()?;
-        let status = &object["status"];
+        let status = &object.status;
         let succession = tables::succession_lines(status);
-        if status["restore"].is_object() && status["clusterId"].is_null() && !self.now && !self.claim {
-            return Ok(self.args.output.render(|| succession, &json!({ "restore": status["restore"] })));
+        if status.restore.is_some() && !object.has_log() && !self.now && !self.claim {
+            return Ok(self
+                .args
+                .output
+                .render(|| succession, &json!({ "restore": object.raw_status("restore") })));
         }
         backup_of(&object)?;
         if self.claim {
@@ -48,19 +50,19 @@ impl Backup {
             let text = || format!("The archive has every entry up to index {index}.\n");
             return Ok(self.args.output.render(text, &json!({ "lastIndex": index })));
         }
-        let (backup, condition) = (&status["backup"], tables::condition(status, "BackupReady"));
-        let all = json!({ "backup": backup, "condition": condition, "demotion": status["demotion"] });
+        let (backup, condition) = (status.backup.as_ref(), object.condition(ConditionType::BackupReady));
+        let all = json!({ "backup": object.raw_status("backup"), "condition": condition, "demotion": object.raw_status("demotion") });
         Ok(self.args.output.render(|| format_backup(backup, condition) + &succession, &all))
     }
 }
 
-fn format_backup(backup: &Value, condition: Option<&Value>) -> String {
+fn format_backup(backup: Option<&BackupStatus>, condition: Option<&Condition>) -> String {
     let mut table = tables::table();
     let mut row = |name: &str, value: String| {
         table.add_row(vec![name.to_owned(), value]);
     };
     row("State", condition.map_or_else(|| "the operator has not reported yet".into(), tables::backup_state));
-    let Ok(backup) = BackupStatus::deserialize(backup) else { return tables::render_table(&table) };
+    let Some(backup) = backup else { return tables::render_table(&table) };
     if backup.ranges.is_empty() {
         row("Restorable", "nothing yet".into());
     }
@@ -74,7 +76,7 @@ fn format_backup(backup: &Value, condition: Option<&Value>) -> String {
     }
     row("Lag", backup.lag_seconds.map_or_else(|| "unknown".into(), |seconds| format!("{seconds} s")));
     row("Size", format!("{} objects, {:.2} MiB", backup.objects, backup.bytes as f64 / f64::from(1 << 20)));
-    let verified = backup.verification.map(|last| {
+    let verified = backup.verification.as_ref().map(|last| {
         let result = if last.error.is_empty() { "intact" } else { "damaged" };
         format!("{}, up to index {}: {result}", format_time(&last.time), last.last_index)
     });
@@ -96,8 +98,14 @@ mod tests {
         let range = |first: u64, last: u64| json!({ "firstIndex": first, "lastIndex": last, "lastTime": "2026-12-01T10:00:00.500000Z" });
         let backup =
             json!({ "url": "s3://b/ns/shop/6f1c", "ranges": [range(0, 7), range(20, 31)], "bytes": 3 << 19 });
-        let condition = json!({ "status": "False", "reason": "BackupFailing", "message": "access denied" });
-        let text = format_backup(&backup, Some(&condition)).split_whitespace().collect::<Vec<_>>().join(" ");
+        let condition = json!({ "type": "BackupReady", "status": "False", "reason": "BackupFailing", "message": "access denied" });
+        let status =
+            crate::object::example(json!({ "status": { "backup": backup, "conditions": [condition] } }))
+                .status;
+        let text = format_backup(status.backup.as_ref(), status.conditions.first())
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ");
         for part in [
             "BackupFailing: access denied",
             "to 2026-12-01T10:00:00.5Z After a gap index 20 to 31",
@@ -105,6 +113,6 @@ mod tests {
         ] {
             assert!(text.contains(part), "{part}: {text}");
         }
-        assert!(format_backup(&Value::Null, None).contains("not reported yet"));
+        assert!(format_backup(None, None).contains("not reported yet"));
     }
 }

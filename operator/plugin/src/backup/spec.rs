@@ -1,37 +1,36 @@
-//! The parts of a spec that one PaxosCluster takes from another.
+//! The parts of a spec that one PaxosCluster takes from another. They stay raw JSON, so that they keep what the user wrote.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{reject, text};
+use super::reject;
 use crate::PluginError;
+use crate::object::ClusterObject;
 use synod_operator::crd::StoreAccess;
 
 /// The backup that the members of a PaxosCluster use, which must have one.
-pub(super) fn backup_of(object: &Value) -> Result<&Value, PluginError> {
-    match object.pointer("/status/history/pinnedBackup").unwrap_or(&object["spec"]["backup"]) {
+pub(super) fn backup_of(object: &ClusterObject) -> Result<&Value, PluginError> {
+    match object.raw_status("history").get("pinnedBackup").unwrap_or(object.raw_spec("backup")) {
         backup @ Value::Object(_) => Ok(backup),
         _ => reject(format!(
             "{} has no backup: set spec.backup.url, such as s3://BUCKET/synod; see `kubectl explain paxos.spec.backup`",
-            text(&object["metadata"]["name"])
+            object.name()
         )),
     }
 }
 
 /// A `spec.restoreFrom` that names the archives of `source`.
-pub(super) fn restore_from(source: &Value) -> Result<Value, PluginError> {
+pub(super) fn restore_from(source: &ClusterObject) -> Result<Value, PluginError> {
     let backup = backup_of(source)?;
     let mut from = json!(StoreAccess::deserialize(backup)?);
     from["url"] = backup["url"].clone();
-    for field in ["name", "namespace"] {
-        from[field] = source["metadata"][field].clone();
-    }
+    (from["name"], from["namespace"]) = (source.name().into(), source.namespace().into());
     Ok(from)
 }
 
 /// The `spec.restoreFrom` that makes `target` a standby of `source`. For a store that both use, it keeps its own credentials.
-pub(super) fn standby_of(source: &Value, target: &Value) -> Result<Value, PluginError> {
-    let (mut from, own) = (restore_from(source)?, &target["spec"]["backup"]);
+pub(super) fn standby_of(source: &ClusterObject, target: &ClusterObject) -> Result<Value, PluginError> {
+    let (mut from, own) = (restore_from(source)?, target.raw_spec("backup"));
     from["standby"] = true.into();
     if own["url"] == from["url"] && own["endpoint"] == from["endpoint"] {
         for field in ["credentials", "ca"].into_iter().filter(|field| own[field].is_object()) {
@@ -43,20 +42,20 @@ pub(super) fn standby_of(source: &Value, target: &Value) -> Result<Value, Plugin
 
 /// The `spec.access` with which `target` admits the clients of `source`; `None` if it has that already. The grants are
 /// replaced, not merged, so that a revoked one does not return with a switchover.
-pub(super) fn moved_access(source: &Value, target: &Value) -> Option<Value> {
-    let (theirs, own) = (&source["spec"]["access"], &target["spec"]["access"]);
+pub(super) fn moved_access(source: &ClusterObject, target: &ClusterObject) -> Option<Value> {
+    let (theirs, own) = (source.raw_spec("access"), target.raw_spec("access"));
     let mut access = own.as_object().or(theirs.as_object())?.clone();
     for field in ["grants", "issuers"] {
         access.remove(field);
         access.extend(theirs.get(field).map(|list| (field.to_owned(), list.clone())));
     }
-    let [from, to] = [source, target].map(|object| &object["metadata"]["namespace"]);
+    let [from, to] = [source.namespace(), target.namespace()];
     // A ServiceAccount without a namespace is in that of its PaxosCluster.
     let grants = access.get_mut("grants").and_then(Value::as_array_mut).filter(|_| from != to);
     let accounts =
         grants.into_iter().flatten().filter_map(|grant| grant.get_mut("serviceAccounts")?.as_array_mut());
     for account in accounts.flatten().filter_map(Value::as_object_mut) {
-        if *account.entry("namespace").or_insert_with(|| from.clone()) == *to {
+        if *account.entry("namespace").or_insert_with(|| from.into()) == to {
             account.remove("namespace");
         }
     }
@@ -76,8 +75,10 @@ pub(super) fn replacement(old: &Value, new: &Value) -> Value {
 mod tests {
     use super::*;
 
-    fn cluster(namespace: &str, spec: Value) -> Value {
-        json!({ "metadata": { "name": "shop", "namespace": namespace }, "spec": spec })
+    fn cluster(namespace: &str, spec: Value) -> ClusterObject {
+        crate::object::example(
+            json!({ "metadata": { "name": "shop", "namespace": namespace }, "spec": spec }),
+        )
     }
 
     #[test]

@@ -2,14 +2,18 @@
 
 use std::time::{Duration, Instant};
 
+use k8s_openapi::api::apps::v1::StatefulSet;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
 use serde_json::{Value, json};
 
 use super::member::{Demotion, Member, Phase, restoring_pod, run_in_pod};
 use super::recreate::is_overridden;
 use super::spec::{backup_of, moved_access, replacement, standby_of};
-use super::watch::{has_log, is_true};
 use super::{elements, reject, text};
+use crate::object::ClusterObject;
 use crate::{Cluster, PluginError};
+use synod_operator::crd::{ConditionType, RestorePhase};
 use synod_operator::model::names::ANNOTATION_IGNORE_ARCHIVE;
 
 /// Time between two requests to the standby's member. It is short, because nobody may be accepting appends.
@@ -22,17 +26,13 @@ pub(super) struct Standby {
 
 impl Standby {
     /// Waits until it follows the source's log. A log that has switched over to the source is first replaced by a standby.
-    pub(super) fn follow(&self, source: &Member, source_object: &Value) -> Result<(), PluginError> {
+    pub(super) fn follow(&self, source: &Member, source_object: &ClusterObject) -> Result<(), PluginError> {
         let (cluster, name) = (&self.cluster, self.cluster.label());
         let mut is_recreated = cluster.finish_recreation()?;
         let object = cluster.object()?;
-        if object["spec"]["paused"] == true || object["spec"]["replicas"] == 0 {
-            return reject(format!(
-                "{name} is paused or hibernated: set spec.paused to false and spec.replicas above 0"
-            ));
-        }
+        object.ensure_running(&name)?;
         self.check_secrets(backup_of(&object).or_else(|_| backup_of(source_object))?)?;
-        if has_log(&object) {
+        if object.has_log() {
             let from = standby_of(source_object, &object)?;
             if let Some(why) = reason_to_keep(&Member::find(cluster)?.demotion(&["status"])?, &source.log) {
                 return reject(format!(
@@ -48,43 +48,43 @@ impl Standby {
             is_recreated = true;
         }
         self.repair_spec(source_object, is_recreated)?;
-        let object = cluster.watch(|object| is_following(object) || has_log(object))?;
-        let restore = &object["status"]["restore"];
-        if has_log(&object) || restore["sourceClusterId"] != source.log {
+        let object = cluster.watch(|object| is_following(object) || object.has_log())?;
+        let restore = object.restore();
+        if object.has_log() || restore.source_cluster_id.as_ref() != Some(&source.log) {
             return reject(format!(
                 "{name} does not follow the log {} of {}, but has read {} in {}: correct its spec.restoreFrom",
                 source.log,
                 source.cluster.label(),
-                text(&restore["sourceClusterId"]),
-                text(&restore["source"])
+                restore.source_cluster_id.unwrap_or_default(),
+                restore.source
             ));
         }
         Ok(())
     }
 
     /// Makes a former source a standby, also after its old manifest was applied again.
-    pub(super) fn repair_spec(&self, source: &Value, is_recreated: bool) -> Result<(), PluginError> {
+    pub(super) fn repair_spec(&self, source: &ClusterObject, is_recreated: bool) -> Result<(), PluginError> {
         let object = self.cluster.object()?;
-        let is_stuck = object["spec"]["restoreFrom"]["standby"] != true
-            && is_true(&object, "Stalled")
+        let is_stuck = !object.spec()?.restore_from.is_some_and(|from| from.standby)
+            && object.is(ConditionType::Stalled)
             && !is_following(&object);
-        if has_log(&object) || !(is_recreated || is_overridden(&object) || is_stuck) {
+        if object.has_log() || !(is_recreated || is_overridden(&object) || is_stuck) {
             return Ok(());
         }
         self.cluster.override_restore_from(&object, &standby_of(source, &object)?)?;
         if is_recreated {
             // Its archive would count as the newest if its successor could not leave a marker there.
-            self.cluster.annotate(ANNOTATION_IGNORE_ARCHIVE, text(&object["metadata"]["uid"]))?;
+            self.cluster.annotate(ANNOTATION_IGNORE_ARCHIVE, object.uid())?;
         }
         Ok(())
     }
 
     /// Gives it the source's backup, unless it has one, and the source's grants. Waits until its pod has restarted for that.
-    pub(super) fn take_settings(&self, source: &Value, keep_grants: bool) -> Result<(), PluginError> {
+    pub(super) fn take_settings(&self, source: &ClusterObject, keep_grants: bool) -> Result<(), PluginError> {
         let (object, name) = (self.cluster.object()?, self.cluster.label());
         let backup = backup_of(&object).or_else(|_| backup_of(source))?;
         let mut spec = json!({ "backup": backup });
-        if object["spec"]["backup"].is_null() {
+        if object.spec()?.backup.is_none() {
             eprintln!("... copying spec.backup to {name}; add it to its manifest too");
         }
         if let Some(access) = moved_access(source, &object).filter(|_| !keep_grants) {
@@ -93,11 +93,11 @@ impl Standby {
             eprintln!(
                 "... setting the grants of {name} to {grants:?}; change spec.access in its manifest too"
             );
-            spec["access"] = replacement(&object["spec"]["access"], &access);
+            spec["access"] = replacement(object.raw_spec("access"), &access);
         }
         // These are not copied: a GitOps controller would put the old values back, which would then count as a deliberate edit.
         for field in ["retention", "queues", "schedules"] {
-            if object["spec"][field] != source["spec"][field] {
+            if object.raw_spec(field) != source.raw_spec(field) {
                 eprintln!(
                     "warning: spec.{field} of {name} differs from the source's. What could lose entries or jobs will wait for a \
                      confirmation: update the manifest of {name}"
@@ -109,11 +109,12 @@ impl Standby {
     }
 
     fn is_pod_current(&self) -> Result<bool, PluginError> {
-        let set = self.cluster.kubectl.json(&["get", "statefulset", &self.cluster.name])?;
-        let pod = self.cluster.kubectl.json(&["get", "pod", &restoring_pod(&self.cluster)])?;
-        Ok(set["status"]["observedGeneration"] == set["metadata"]["generation"]
-            && pod["metadata"]["labels"]["controller-revision-hash"] == set["status"]["updateRevision"]
-            && pod["metadata"]["deletionTimestamp"].is_null())
+        let set: StatefulSet = self.cluster.kubectl.json(&["get", "statefulset", &self.cluster.name])?;
+        let pod: Pod = self.cluster.kubectl.json(&["get", "pod", &restoring_pod(&self.cluster)])?;
+        let status = set.status.unwrap_or_default();
+        Ok(status.observed_generation == set.metadata.generation
+            && pod.labels().get("controller-revision-hash") == status.update_revision.as_ref()
+            && pod.metadata.deletion_timestamp.is_none())
     }
 
     fn check_secrets(&self, store: &Value) -> Result<(), PluginError> {
@@ -138,8 +139,8 @@ impl Standby {
 
     /// The id that its log has, or will have.
     pub(super) fn new_log(&self) -> Result<String, PluginError> {
-        let status = self.cluster.object()?["status"].take();
-        Ok(text(status.get("clusterId").unwrap_or(&status["restore"]["newClusterId"])).to_owned())
+        let object = self.cluster.object()?;
+        Ok(object.status.cluster_id.clone().unwrap_or_else(|| object.restore().new_cluster_id))
     }
 
     /// Repeats a command in its pod until the output `is_done`. `goal` completes the sentence "it has not".
@@ -170,8 +171,8 @@ impl Standby {
     }
 }
 
-fn is_following(object: &Value) -> bool {
-    object["status"]["restore"]["phase"] == "Following"
+fn is_following(object: &ClusterObject) -> bool {
+    object.restore().phase == RestorePhase::Following
 }
 
 /// Why a log may have something that the log `successor` lacks; `None` if its volumes can be deleted.

@@ -5,13 +5,14 @@
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::member::{Demotion, Member, Phase};
+use super::reject;
 use super::spec::backup_of;
 use super::standby::Standby;
-use super::watch::{has_log, print_warnings};
-use super::{reject, text};
+use super::watch::print_warnings;
+use crate::object::ClusterObject;
 use crate::{Cluster, ClusterArgs, PluginError};
 use synod_operator::model::names::{LABEL_LOG, LABEL_LOG_NAMESPACE};
 
@@ -82,7 +83,12 @@ impl Switchover {
     }
 
     /// Does all that can be done while the source accepts appends. Returns the id of the standby's future log.
-    fn check(&self, source: &Member, object: &Value, standby: &Standby) -> Result<String, PluginError> {
+    fn check(
+        &self,
+        source: &Member,
+        object: &ClusterObject,
+        standby: &Standby,
+    ) -> Result<String, PluginError> {
         let name = source.cluster.label();
         let flush = || {
             source.flush().or_else(|error| {
@@ -112,9 +118,12 @@ impl Switchover {
     }
 
     fn finish(&self, target: &Cluster, index: u64, pause: Option<Duration>) -> Result<String, PluginError> {
-        let object = target.watch(has_log)?;
-        let (source, name, log) =
-            (self.args.cluster.label(), target.label(), text(&object["status"]["clusterId"]));
+        let object = target.watch(ClusterObject::has_log)?;
+        let (source, name, log) = (
+            self.args.cluster.label(),
+            target.label(),
+            object.status.cluster_id.as_deref().unwrap_or_default(),
+        );
         print_warnings(&object);
         if let Err(error) = Member::find(target).and_then(|member| member.flush()) {
             eprintln!("warning: the backup of {name} does not work yet: {error}");
@@ -126,8 +135,8 @@ impl Switchover {
         );
         report
             .extend(seconds.map(|seconds| format!("Neither accepted appends for at most {seconds:.1} s.\n")));
-        if object["spec"]["access"].is_object() {
-            let (name, namespace) = (&target.name, text(&object["metadata"]["namespace"]));
+        if object.spec()?.access.is_some() {
+            let (name, namespace) = (&target.name, object.namespace());
             report += &format!(
                 "Now restart remote clients with the labels {LABEL_LOG}={name} and {LABEL_LOG_NAMESPACE}={namespace}.\n"
             );

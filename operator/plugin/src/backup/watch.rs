@@ -2,11 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
-
-use super::{elements, reject, text};
-use crate::{Cluster, Format, PluginError, poll_for, print_progress, tables};
-use synod_operator::crd::Reason;
+use super::reject;
+use crate::object::ClusterObject;
+use crate::{Cluster, Format, PluginError, poll_for, print_progress};
+use synod_operator::crd::{ConditionType, Reason, RestorePhase, RestoreStatus};
 use synod_operator::model::names::ANNOTATION_FORCE_TAKEOVER;
 
 /// Time for which a restore may be stalled before the command gives up: the member may still report on an earlier request.
@@ -16,25 +15,25 @@ const ROUTINE: [Reason; 4] = [Reason::Bootstrapping, Reason::Restoring, Reason::
 
 impl Cluster {
     /// Prints the progress of a restore until the reconciled PaxosCluster `is_done`, and returns it. Fails if it needs its user.
-    pub(super) fn watch(&self, is_done: impl Fn(&Value) -> bool) -> Result<Value, PluginError> {
+    pub(super) fn watch(
+        &self,
+        is_done: impl Fn(&ClusterObject) -> bool,
+    ) -> Result<ClusterObject, PluginError> {
         let (mut last_message, mut last_unstalled) = (String::new(), Instant::now());
         let object = poll_for(Duration::MAX, || {
-            let object = match self.object() {
-                Ok(object) if !tables::is_unreconciled(&object) && is_done(&object) => {
-                    return Ok(Some(object));
-                }
-                Ok(object) => object,
-                Err(gone @ PluginError::Rejected(_)) => return Err(gone),
+            let (message, is_stalled) = match self.object() {
+                Ok(object) if object.is_reconciled() && is_done(&object) => return Ok(Some(object)),
+                Ok(object) => (describe_progress(&object), object.is(ConditionType::Stalled)),
+                Err(lasting @ (PluginError::Rejected(_) | PluginError::Response(_))) => return Err(lasting),
                 // The API server may be unavailable for a while.
-                Err(error) => json!({ "error": error.to_string() }),
+                Err(error) => (error.to_string(), false),
             };
-            let message = describe_progress(&object);
-            if !is_true(&object, "Stalled") {
+            if !is_stalled {
                 last_unstalled = Instant::now();
             } else if last_unstalled.elapsed() > STALL_TIMEOUT {
                 return reject(format!("{message}\nThe operator retries; see: {}", self.command("why")));
             }
-            print_progress(&mut last_message, &json!({ "message": message }));
+            print_progress(&mut last_message, &message);
             Ok(None)
         })?;
         Ok(object.unwrap_or_default())
@@ -43,23 +42,24 @@ impl Cluster {
     /// Waits until the cluster is Ready, and describes what was restored.
     pub(super) fn watch_restore(&self, output: Format) -> Result<String, PluginError> {
         eprintln!("The operator continues with {} if you stop this command.", self.name);
-        let object = self.watch(|object| is_true(object, "Ready"))?;
+        let object = self.watch(|object| object.is(ConditionType::Ready))?;
         print_warnings(&object);
-        Ok(output.render(|| self.describe_result(&object["status"]), &object["status"]["restore"]))
+        Ok(output.render(|| self.describe_result(&object), object.raw_status("restore")))
     }
 
     /// Lets the restore in the status of `object`, and no later one, take over from its source at once.
-    pub(super) fn force_takeover(&self, object: &Value) -> Result<(), PluginError> {
-        let ids = ["newClusterId", "sourceClusterId"].map(|id| text(&object["status"]["restore"][id]));
+    pub(super) fn force_takeover(&self, object: &ClusterObject) -> Result<(), PluginError> {
+        let restore = object.restore();
+        let ids = [restore.new_cluster_id, restore.source_cluster_id.unwrap_or_default()];
         self.annotate(ANNOTATION_FORCE_TAKEOVER, &ids.join("/"))
     }
 
-    fn describe_result(&self, status: &Value) -> String {
-        let (restore, name) = (&status["restore"], &self.name);
-        let (position, lost) = (describe_position(restore), &restore["lostCheckpoints"]);
-        let lost = lost.as_array().map(|_| format!("The archive lacked the checkpoints at {lost}.\n"));
-        match status["clusterId"].as_str() {
-            Some(_) if restore.is_null() => {
+    fn describe_result(&self, object: &ClusterObject) -> String {
+        let (restore, name) = (object.restore(), &self.name);
+        let (position, lost) = (describe_position(&restore), &restore.lost_checkpoints);
+        let lost = (!lost.is_empty()).then(|| format!("The archive lacked the checkpoints at {lost:?}.\n"));
+        match &object.status.cluster_id {
+            Some(_) if object.status.restore.is_none() => {
                 format!("Nothing was restored: the PVCs of {name} had a log already.\n")
             }
             Some(id) => format!(
@@ -73,47 +73,35 @@ impl Cluster {
     }
 }
 
-/// Whether the operator has recorded a log for a PaxosCluster.
-pub(super) fn has_log(object: &Value) -> bool {
-    object["status"]["clusterId"].is_string()
-}
-
-/// Whether a condition holds for the current spec.
-pub(super) fn is_true(object: &Value, kind: &str) -> bool {
-    !tables::is_unreconciled(object)
-        && tables::condition(&object["status"], kind).is_some_and(|c| c["status"] == "True")
-}
-
-pub(super) fn print_warnings(object: &Value) {
-    for warning in elements(&object["status"]["restore"]["warnings"]) {
-        eprintln!("warning: {}", text(warning));
+pub(super) fn print_warnings(object: &ClusterObject) {
+    for warning in object.restore().warnings {
+        eprintln!("warning: {warning}");
     }
 }
 
-fn describe_progress(object: &Value) -> String {
-    let ready = tables::condition(&object["status"], "Ready").filter(|_| !tables::is_unreconciled(object));
-    let message = ready.map_or(&object["error"], |ready| &ready["message"]).as_str();
-    let message = message.unwrap_or("waiting for the operator");
-    let restore = &object["status"]["restore"];
-    let is_routine =
-        ready.is_some_and(|ready| ROUTINE.iter().any(|reason| ready["reason"] == reason.as_str()));
-    match (restore["phase"].as_str(), restore["progress"]["percent"].as_u64()) {
-        _ if !is_routine => message.to_owned(),
-        (Some("Done"), _) => {
-            let voters = object["status"]["voters"].as_u64().unwrap_or_default().max(1);
+fn describe_progress(object: &ClusterObject) -> String {
+    let Some(ready) = object.condition(ConditionType::Ready).filter(|_| object.is_reconciled()) else {
+        return "waiting for the operator".to_owned();
+    };
+    let restore = object.restore();
+    let is_routine = ROUTINE.iter().any(|reason| ready.reason == reason.as_str());
+    match (restore.phase, &restore.progress) {
+        _ if !is_routine => ready.message.clone(),
+        (RestorePhase::Done, _) => {
+            let voters = object.status.voters.max(1);
             format!("the log is restored, and the other members are being added; voters: {voters}")
         }
-        (Some("Restoring"), Some(percent)) => format!("restoring: {percent}%{}", describe_position(restore)),
-        (None | Some("Pending"), _) => "the first pod is starting".to_owned(),
-        _ => message.to_owned(),
+        (RestorePhase::Restoring, Some(progress)) => {
+            format!("restoring: {}%{}", progress.percent, describe_position(&restore))
+        }
+        (RestorePhase::Pending, _) => "the first pod is starting".to_owned(),
+        _ => ready.message.clone(),
     }
 }
 
-/// The last restored entry, such as ` up to index 7 (2026-12-24T14:00:00Z)`; empty if it is not known.
-pub(super) fn describe_position(restore: &Value) -> String {
-    let time = restore["progress"]["time"].as_str().map(|time| format!(" ({time})")).unwrap_or_default();
-    restore["progress"]["index"]
-        .as_u64()
-        .map(|index| format!(" up to index {index}{time}"))
-        .unwrap_or_default()
+/// The last restored entry, such as ` up to index 7 (2026-12-24T14:00:00.000000Z)`; empty if it is not known.
+pub(super) fn describe_position(restore: &RestoreStatus) -> String {
+    let Some(progress) = &restore.progress else { return String::new() };
+    let time = progress.time.as_ref().map(|time| format!(" ({:.6})", time.0)).unwrap_or_default();
+    format!(" up to index {}{time}", progress.index)
 }

@@ -4,11 +4,16 @@
 //! It deletes the restored objects, waits for the operator's new pods, and recovers the log from the copied volumes. If it
 //! is interrupted, running it again continues.
 
+use k8s_openapi::api::apps::v1::StatefulSet;
+use kube::ResourceExt;
+use kube::api::DynamicObject;
 use serde_json::Value;
-use synod_types::MemberState;
+use synod_operator::crd::{ConditionType, PaxosRecoveryStatus, Phase};
+use synod_types::Cause;
 
 use super::{Recover, WATCH_TIMEOUT, print_progress, rejection_error};
-use crate::{Cluster, ClusterArgs, Format, PluginError, poll_for, tables};
+use crate::object::is_true;
+use crate::{Cluster, ClusterArgs, Format, PluginError, poll_for};
 use synod_operator::model::names::{ANNOTATION_NAMESPACE, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
 
 /// The kinds that the operator builds, in the order of deletion. Pods come last: the operator waits while one is left.
@@ -16,19 +21,19 @@ const KINDS: &str = "secrets,configmaps,services,networkpolicies,poddisruptionbu
 
 /// Whether a member's status says that its volume is a restored copy.
 pub(super) fn is_restored_copy(member: &Value) -> bool {
-    member["reason"].as_str().is_some_and(|reason| reason.contains(MemberState::RESTORED_COPY))
+    match member["cause"].as_str() {
+        Some(cause) => cause == "restored_copy",
+        // A member of 0.5.0 reports no cause.
+        None => member["reason"].as_str().map(Cause::of_reason) == Some(Cause::RestoredCopy),
+    }
 }
 
 /// Runs the command.
 pub(crate) fn run(cluster: &Cluster) -> Result<String, PluginError> {
     let (object, name) = (cluster.object()?, &cluster.name);
-    if object["spec"]["paused"] == true || object["spec"]["replicas"] == 0 {
-        return rejection_error(format!(
-            "{name} is paused or hibernated: set spec.paused to false and spec.replicas above 0"
-        ));
-    }
+    object.ensure_running(name)?;
     let selector = format!("{LABEL_CLUSTER}={name}");
-    let restored = restored_objects(&cluster.kubectl.json(&["get", KINDS, "-l", &selector])?);
+    let restored = restored_objects(&cluster.kubectl.list(&[KINDS, "-l", &selector])?);
     if !restored.is_empty() {
         eprintln!("Deleting the restored objects; the volumes stay: {}", restored.join(" "));
         let delete = ["delete", "--ignore-not-found", "--wait=false"].into_iter();
@@ -48,25 +53,25 @@ pub(crate) fn run(cluster: &Cluster) -> Result<String, PluginError> {
 
 /// The restored objects in a list, as `KIND/NAME`. Objects from before the operator recorded namespaces count if they have no
 /// owner, but only beside one whose record shows a restore.
-fn restored_objects(list: &Value) -> Vec<String> {
-    let items = || list["items"].as_array().into_iter().flatten();
-    let is_from_elsewhere = |meta: &Value| {
-        let origin = &meta["annotations"][ANNOTATION_NAMESPACE];
-        origin.is_string() && *origin != meta["namespace"]
-    };
-    if !items().any(|item| is_from_elsewhere(&item["metadata"])) {
+fn restored_objects(objects: &[DynamicObject]) -> Vec<String> {
+    if !objects.iter().any(is_from_elsewhere) {
         return Vec::new();
     }
-    let is_unrecorded = |meta: &Value| {
-        meta["annotations"][ANNOTATION_NAMESPACE].is_null()
-            && meta["labels"][LABEL_MANAGED_BY] == MANAGED_BY
-            && meta["ownerReferences"].as_array().is_none_or(Vec::is_empty)
-    };
-    let found =
-        items().filter(|item| is_from_elsewhere(&item["metadata"]) || is_unrecorded(&item["metadata"]));
-    let named =
-        |item: &Value| Some(format!("{}/{}", item["kind"].as_str()?, item["metadata"]["name"].as_str()?));
-    found.filter_map(named).collect()
+    let found = objects.iter().filter(|object| is_from_elsewhere(object) || is_unrecorded(object));
+    found
+        .filter_map(|object| Some(format!("{}/{}", object.types.as_ref()?.kind, object.name_any())))
+        .collect()
+}
+
+fn is_from_elsewhere(object: &DynamicObject) -> bool {
+    let origin = object.annotations().get(ANNOTATION_NAMESPACE);
+    origin.is_some() && origin != object.metadata.namespace.as_ref()
+}
+
+fn is_unrecorded(object: &DynamicObject) -> bool {
+    !object.annotations().contains_key(ANNOTATION_NAMESPACE)
+        && object.labels().get(LABEL_MANAGED_BY).is_some_and(|manager| manager == MANAGED_BY)
+        && object.owner_references().is_empty()
 }
 
 /// Waits until the operator's own pods all respond, so that no volume is left out. Returns whether the log is a copy.
@@ -74,36 +79,35 @@ fn has_copied_volumes(cluster: &Cluster) -> Result<bool, PluginError> {
     let mut last_message = String::new();
     let found = poll_for(WATCH_TIMEOUT, || {
         let object = cluster.object()?;
-        let (status, log) = (&object["status"], &object["status"]["clusterId"]);
-        let available = tables::condition(status, "Available").cloned().unwrap_or_default();
-        if available["status"] == "True" {
+        if object.condition(ConditionType::Available).is_some_and(is_true) {
             return Ok(Some(false));
         }
         let responses = cluster.query_all(&cluster.pods()?, "status");
         let members: Vec<&Value> =
             responses.iter().filter_map(|(_, response)| response.as_ref().ok()).collect();
-        let listed = status["members"].as_array().map_or(&[][..], Vec::as_slice);
+        let listed = &object.status.members;
         // The operator lists the incarnation of each member that it reaches.
         let all_answer = !listed.is_empty()
             && members.len() == responses.len()
             && members.iter().all(|m| {
-                listed.iter().any(|l| l["memberId"] == m["member"] && l["incarnation"] == m["incarnation"])
+                listed.iter().any(|l| {
+                    l.member_id.as_deref() == m["member"].as_str()
+                        && l.incarnation == m["incarnation"].as_i64()
+                })
             });
         let size = || {
-            cluster
-                .kubectl
-                .json(&["get", "statefulset", &cluster.name])
-                .map(|set| set["spec"]["replicas"].clone())
+            let set: StatefulSet = cluster.kubectl.json(&["get", "statefulset", &cluster.name]).ok()?;
+            usize::try_from(set.spec?.replicas?).ok()
         };
-        if log.is_string() && all_answer && size().is_ok_and(|size| size == members.len()) {
+        if let Some(log) = &object.status.cluster_id
+            && all_answer
+            && size() == Some(members.len())
+        {
             return Ok(Some(
                 members.iter().any(|member| member["cluster_id"] == *log && is_restored_copy(member)),
             ));
         }
-        print_progress(
-            &mut last_message,
-            &serde_json::json!({ "message": "waiting until the operator reaches the members of all pods" }),
-        );
+        print_progress(&mut last_message, "waiting until the operator reaches the members of all pods");
         Ok(None)
     })?;
     let why = cluster.command("why");
@@ -125,25 +129,21 @@ fn recover(cluster: &Cluster) -> Result<String, PluginError> {
         approve,
         destroyed,
     };
-    let mut status: Value = serde_json::from_str(&command(Format::Json, None, Vec::new()).run()?)?;
-    if status["phase"] == "Reported" {
-        let report = &status["report"];
-        if report["lostChosenSlots"] != 0 || report["lostCheckpoints"].is_array() {
+    let mut status: PaxosRecoveryStatus =
+        serde_json::from_str(&command(Format::Json, None, Vec::new()).run()?)?;
+    if status.phase == Some(Phase::Reported) {
+        let report = status.report.unwrap_or_default();
+        if report.lost_chosen_slots != 0 || !report.lost_checkpoints.is_empty() {
             return rejection_error(format!(
                 "the copied volumes lack entries or checkpoints that their log names. Read the report, and approve it if that \
                  is acceptable: {}",
                 cluster.command("admin recover")
             ));
         }
-        let missing = report["mustBeDestroyed"].as_array().into_iter().flatten().filter_map(Value::as_str);
-        let approval = command(
-            Format::Json,
-            report["digest"].as_str().map(str::to_owned),
-            missing.map(str::to_owned).collect(),
-        );
+        let approval = command(Format::Json, Some(report.digest), report.must_be_destroyed);
         status = serde_json::from_str(&approval.run()?)?;
     }
-    let message = status["message"].as_str().unwrap_or_default();
+    let message = status.message;
     Ok(format!("Forked: {message}.\n\nProgress: {}\n", cluster.command("status")))
 }
 
@@ -155,10 +155,12 @@ mod tests {
     #[test]
     fn only_restored_objects_are_deleted() {
         let object = |name: &str, origin: Option<&str>, manager: &str, owners: Value| {
-            json!({ "kind": "Secret", "metadata": {
-                "name": name, "namespace": "drill", "annotations": { ANNOTATION_NAMESPACE: origin },
+            let annotations = origin.map(|origin| json!({ ANNOTATION_NAMESPACE: origin }));
+            let object = json!({ "apiVersion": "v1", "kind": "Secret", "metadata": {
+                "name": name, "namespace": "drill", "annotations": annotations,
                 "labels": { "app.kubernetes.io/managed-by": manager }, "ownerReferences": owners,
-            } })
+            } });
+            serde_json::from_value(object).unwrap()
         };
         let mut items = vec![
             object("orphan", Some("drill"), MANAGED_BY, Value::Null),
@@ -166,8 +168,8 @@ mod tests {
             object("provided", None, "helm", Value::Null),
             object("old", None, MANAGED_BY, Value::Null),
         ];
-        assert_eq!(restored_objects(&json!({ "items": items })), [""; 0]);
+        assert_eq!(restored_objects(&items), [""; 0]);
         items.push(object("copy", Some("prod"), MANAGED_BY, Value::Null));
-        assert_eq!(restored_objects(&json!({ "items": items })), ["Secret/old", "Secret/copy"]);
+        assert_eq!(restored_objects(&items), ["Secret/old", "Secret/copy"]);
     }
 }

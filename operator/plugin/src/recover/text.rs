@@ -1,39 +1,31 @@
 //! The texts that the command prints before and after a recovery.
 
-use serde::Deserialize;
-use serde_json::Value;
-
 use crate::Cluster;
 use crate::tables;
 use crate::tables::Response;
-use synod_operator::crd::RecoveryReport;
+use synod_operator::crd::{PaxosRecoveryStatus, RecoveryReport};
 
 /// What would be kept and lost, and the command that approves it.
-pub(super) fn report(cluster: &Cluster, report: &Value, responses: &[Response]) -> String {
-    let number = |key: &str| report[key].as_u64().unwrap_or_default();
-    let list = |key: &str| report[key].as_array().cloned().unwrap_or_default();
-    let (last, digest) = (number("lastIndex"), report["digest"].as_str().unwrap_or_default());
-    let survivors: Vec<String> =
-        list("survivors").iter().filter_map(|s| s["pod"].as_str().map(str::to_owned)).collect();
+pub(super) fn report(cluster: &Cluster, report: &RecoveryReport, responses: &[Response]) -> String {
+    let (last, digest) = (report.last_index, &report.digest);
+    let survivors = Vec::from_iter(report.survivors.iter().map(|survivor| survivor.pod.as_str()));
     let mut table = tables::table();
     let mut row = |name: &str, value: String| {
         table.add_row(vec![name.to_owned(), value]);
     };
     row("Kept", format!("every entry up to index {last}, from {}", survivors.join(", ")));
-    if number("unsureSlots") > 0 {
-        let unsure = number("unsureSlots");
+    if report.unsure_slots > 0 {
+        let unsure = report.unsure_slots;
         row("", format!("up to {unsure} of the last ones may be of appends that were never acknowledged"));
     }
-    if number("lostSlots") > 0 {
-        let (lost, chosen) = (number("lostSlots"), number("lostChosenSlots"));
+    if report.lost_slots > 0 {
+        let (lost, chosen) = (report.lost_slots, report.lost_chosen_slots);
         row("Lost", format!("up to {lost} entries after a gap, up to {chosen} of them acknowledged"));
     }
-    for index in list("lostCheckpoints") {
+    for index in &report.lost_checkpoints {
         row("Lost", format!("your application's checkpoint at index {index}"));
     }
-    if let Some(warning) =
-        RecoveryReport::deserialize(report).ok().and_then(|report| report.archive_warning())
-    {
+    if let Some(warning) = report.archive_warning() {
         row("Archive", warning);
     }
     row(
@@ -43,8 +35,7 @@ pub(super) fn report(cluster: &Cluster, report: &Value, responses: &[Response]) 
              entries are lost"
         ),
     );
-    let destroyed: Vec<String> =
-        list("mustBeDestroyed").iter().filter_map(|id| id.as_str().map(str::to_owned)).collect();
+    let destroyed = &report.must_be_destroyed;
     let mut missing = tables::table();
     missing.set_header(vec!["POD", "MEMBER", "WHAT IS THERE NOW"]);
     let mut homes: Vec<_> = destroyed.iter().map(|id| (former_pod(id, responses), id)).collect();
@@ -89,8 +80,8 @@ fn describe_current_pod(pod: Option<&str>, responses: &[Response]) -> String {
 }
 
 /// The result of the recovery, and the next steps.
-pub(super) fn completion_message(cluster: &Cluster, status: &Value) -> String {
-    let message = status["message"].as_str().unwrap_or_default();
+pub(super) fn completion_message(cluster: &Cluster, status: &PaxosRecoveryStatus) -> String {
+    let message = &status.message;
     format!(
         "Recovered: {message}.\n\nProgress: {}\nClients that name the log's id in their requests are rejected with \
          OTHER_LOG until they use the new one.\n",
@@ -122,10 +113,17 @@ mod tests {
             ("shop-1".to_owned(), Ok(json!({ "cluster_id": null }))),
             ("shop-2".to_owned(), Err(PluginError::Kubectl("its node is down".into()))),
         ];
-        let found = json!({
-            "digest": "d1", "lastIndex": 7, "unsureSlots": 2, "survivors": [{ "pod": "shop-0" }],
-            "mustBeDestroyed": ["a3", "a2"],
-        });
+        let found = RecoveryReport {
+            digest: "d1".into(),
+            last_index: 7,
+            unsure_slots: 2,
+            survivors: vec![synod_operator::crd::SurvivorStatus {
+                pod: "shop-0".into(),
+                ..Default::default()
+            }],
+            must_be_destroyed: vec!["a3".into(), "a2".into()],
+            ..RecoveryReport::default()
+        };
         let cluster = Cluster { name: "shop".into(), kubectl: Kubectl::default().in_namespace("my-shop") };
         let text = report(&cluster, &found, &responses);
         let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
