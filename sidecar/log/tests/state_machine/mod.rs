@@ -13,6 +13,7 @@ mod grants;
 mod history;
 mod invariants;
 mod leaders;
+mod machines;
 mod model;
 mod queues;
 mod resolver;

@@ -114,8 +114,14 @@ impl Comparisons {
     }
 
     /// Adds an answer to the round with this id, even if that has closed.
+    ///
+    /// The ids begin again when a machine is registered again, so a delayed answer may be meant for a round of the former record. If it
+    /// has the fingerprint of an earlier state, it is ignored, because it would look like a divergence.
     pub(super) fn observe(&mut self, id: u64, own: Observation, roster: &mut Roster) -> Option<Divergence> {
         if let Some(round) = self.open.as_mut().filter(|round| round.id == id) {
+            if own.precedes(round.index) {
+                return None;
+            }
             // A replica answers again on a new stream, which knows less of what it has applied and skipped.
             let is_own = |earlier: &Observation| earlier.replica.id == own.replica.id;
             if round.observations.iter().any(|earlier| is_own(earlier) && earlier.after < own.after) {
@@ -127,7 +133,8 @@ impl Comparisons {
             }
             return None;
         }
-        let verdict = self.verdict.as_ref().filter(|verdict| verdict.id == id)?;
+        let verdict =
+            self.verdict.as_ref().filter(|verdict| verdict.id == id && !own.precedes(verdict.index))?;
         self.cost = self.cost.max(own.took);
         verdict.judge_late(Vote::of(&own, &self.skips)?, roster)
     }

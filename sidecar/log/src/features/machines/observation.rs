@@ -44,6 +44,11 @@ pub struct Observation {
 }
 
 impl Observation {
+    /// Whether it has the fingerprint of a state from before this index.
+    pub(super) fn precedes(&self, index: Index) -> bool {
+        self.fingerprint.is_some() && self.through < index
+    }
+
     pub(super) fn has_applied(&self, index: Index) -> bool {
         self.after < index && index <= self.through && !self.skipped.contains(&index)
     }

@@ -297,6 +297,11 @@ impl Roster {
         all.filter(|(listed, _)| !matches!(self.standing(listed.name.id), Standing::Stopped(..)))
     }
 
+    /// Whether the same replicas are running in both rosters.
+    pub(super) fn has_same_replicas(&self, other: &Roster) -> bool {
+        self.running().map(|(listed, _)| listed.name.id).eq(other.running().map(|(listed, _)| listed.name.id))
+    }
+
     /// What the comparisons say of a live replica.
     pub fn standing(&self, id: u64) -> &Standing {
         self.standings.get(&id).unwrap_or(&Standing::Unverified)

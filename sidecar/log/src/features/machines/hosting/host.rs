@@ -188,6 +188,8 @@ impl Host {
             let is_decided = is_late || comparisons.has_contradiction();
             return (is_decided && !self.sessions.is_empty()).then_some(MachineAction::CloseRound(round.id));
         }
+        // The id may recur if the machine is registered again, and that round must get its own time.
+        self.round = None;
         // One digest that a busy node has delayed must not suspend the comparisons for the rest of a rollout.
         let pause = comparisons.cost.min(self.earlier_cost).saturating_mul(PAUSE_PER_COST);
         let has_fingerprints = comparisons

@@ -1,12 +1,13 @@
 //! A replica's part in the rounds of comparison, and what follows when it skips an entry as invalid.
 
 use super::{Pending, Session, Task};
+use crate::features::machines::Machine;
 use crate::features::machines::command::EventKind;
 use crate::features::machines::comparison::Comparisons;
 use crate::features::machines::hosting::View;
 use crate::features::machines::hosting::protocol::{Instruction, Method, Report, Step};
 use crate::features::machines::observation::{Fingerprint, Observation};
-use crate::features::machines::roster::{Cause, Standing, Stop};
+use crate::features::machines::roster::{Cause, Roster, Standing, Stop};
 use crate::features::machines::skips::Skips;
 use crate::model::entry::LogEntry;
 use crate::model::range::Range;
@@ -50,6 +51,8 @@ pub(super) struct Comparing {
     /// The first round that it has answered after catching up.
     first_round: Option<u64>,
     ready_since: Option<Instant>,
+    /// Since when the record has listed the replica as unverified, beside the same replicas as now.
+    unverified_since: Option<Instant>,
     is_too_slow_to_hash: bool,
 }
 
@@ -98,6 +101,15 @@ impl Comparing {
         (self.first_round, self.ready_since) = (None, None);
     }
 
+    /// Forgets the rounds that the record does not have. A machine that is registered again numbers its rounds from 1, so the
+    /// replica would otherwise take them for those that it has answered.
+    pub(super) fn forget_rounds_after(&mut self, newest: u64) {
+        if self.asked.max(self.answered) > newest {
+            (self.asked, self.answered) = (0, 0);
+            self.start_over();
+        }
+    }
+
     fn add_skip(&mut self, index: Index) {
         self.skipped.insert(index);
         if self.skipped.len() > MAX_SKIPS {
@@ -131,6 +143,25 @@ impl Session {
         view.machine().is_some_and(|machine| {
             machine.roster().running().any(|(listed, _)| listed.name.id != self.spec.name.id)
         })
+    }
+
+    /// Keeps track of how long the replica has been unverified. `previous` is the roster that the session has seen before.
+    pub(super) fn review_standing(&mut self, machine: &Machine, previous: Option<&Roster>, now: Instant) {
+        let is_unverified = *machine.standing(self.spec.name.id) == Standing::Unverified;
+        let has_same_peers = previous.is_some_and(|previous| previous.has_same_replicas(machine.roster()));
+        let since = self.comparing.unverified_since.filter(|_| has_same_peers).unwrap_or(now);
+        self.comparing.unverified_since = is_unverified.then_some(since);
+    }
+
+    /// Whether an unverified replica should be compared again, after its last answer at `answered_at`.
+    ///
+    /// That answer may have come too late for its round, or have had no other beside it, and the record forgets the standing of a
+    /// replica that leaves the roster for a while. An idle machine has no input that would cause another round. The pause doubles each
+    /// time (exponential backoff), because some replicas never agree, such as those whose equal states have different snapshots.
+    fn is_retry_due(&self, answered_at: Instant, view: &View<'_>) -> bool {
+        let Some(since) = self.comparing.unverified_since else { return false };
+        let pause = answered_at.since(since).max(YOUNG_INTERVAL);
+        view.now.since(answered_at) >= pause && self.method(view).is_some() && self.has_peers(view)
     }
 
     /// The next round to answer: first a closed one whose index the replica has yet to pass, then the open one.
@@ -260,7 +291,7 @@ impl Session {
         let has_changed =
             self.last_input > index && waited >= if is_young { YOUNG_INTERVAL } else { INTERVAL };
         let may_have_healed = matches!(self.standing, Standing::Differs(_)) && waited >= INTERVAL;
-        (has_changed || may_have_healed).then_some(Need::Fingerprints)
+        (has_changed || may_have_healed || self.is_retry_due(time, view)).then_some(Need::Fingerprints)
     }
 
     /// Whether the replica should not yet be called caught up. A release that has diverged in its replay then never becomes ready.

@@ -178,12 +178,15 @@ impl Session {
         if record.map(Arc::as_ptr) == self.reviewed.as_ref().map(Arc::as_ptr) {
             return;
         }
-        self.reviewed = record.cloned();
+        let previous = core::mem::replace(&mut self.reviewed, record.cloned());
         self.joining.is_joined = false;
-        let Some(Record { input, roster, comparisons, .. }) = record.map(Arc::as_ref) else {
+        self.comparing.forget_rounds_after(record.map_or(0, |record| record.comparisons.rounds));
+        let Some(machine) = view.machine() else {
             self.needs_admission = false;
             return;
         };
+        self.review_standing(machine, previous.as_ref().map(|previous| &previous.roster), view.now);
+        let Record { input, roster, comparisons, .. } = &*machine.record;
         let Spec { name, query, .. } = &self.spec;
         self.needs_admission =
             roster.lacks_part_of(query) || coverage::difference(query, &input.commands()).is_some();

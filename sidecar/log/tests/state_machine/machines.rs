@@ -1,0 +1,63 @@
+//! The record of a replicated state machine. The simulator tests how members and replicas use it.
+
+use super::*;
+use synod_log::Digest;
+use synod_log::machines::{
+    Event, EventKind, Fingerprint, Group, Listed, MachineAction, MachineOperation, Observation, ReplicaName,
+    Standing,
+};
+use synod_log::query::Query;
+
+const NAME: &str = "bank";
+
+fn act(state: &mut SystemState, action: MachineAction) {
+    command(state, MachineOperation { name: NAME.into(), action }.into()).0.unwrap();
+}
+
+fn all_entries() -> Query {
+    Query { items: Vec::new() }
+}
+
+/// Reports the replica with this id as the only one of its member, with its answer to round 1 if it has reached an index.
+fn report(state: &mut SystemState, id: u64, reached: Option<u8>) {
+    let name = ReplicaName { id, pod: format!("pod{id}"), release: "v1".into() };
+    let answer = reached.map(|index| Observation {
+        replica: name.clone(),
+        after: Index(0),
+        through: Index(index.into()),
+        skipped: Vec::new(),
+        fingerprint: Some(Fingerprint { is_digest: true, hash: Digest([index; 32]) }),
+        took: Duration::ZERO,
+    });
+    let event = answer.map(|answer| Event { replica: name.clone(), kind: EventKind::Observed(1, answer) });
+    let replicas = vec![Listed { name, saves: true, lagging_at: None }];
+    let groups = vec![Group { query: all_entries(), replicas }];
+    act(state, MachineAction::Report { member: MemberId(id), groups, events: Vec::from_iter(event) });
+}
+
+/// Registers the machine with three replicas, and opens its first round.
+fn begin_first_round(state: &mut SystemState) {
+    act(state, MachineAction::Register { query: all_entries(), tombstones: Vec::new(), has_state: true });
+    (1..=3).for_each(|id| report(state, id, None));
+    act(state, MachineAction::OpenRound { id: 1, has_fingerprints: true });
+}
+
+#[test]
+fn an_answer_from_before_an_unregistration_stops_no_replica() {
+    let mut state = state(Limits::default());
+    begin_first_round(&mut state);
+    command(&mut state, append(Identity::None, None, "command")).0.unwrap();
+    act(&mut state, MachineAction::Unregister);
+    begin_first_round(&mut state);
+    report(&mut state, 1, Some(1));
+    report(&mut state, 2, Some(1));
+
+    // The third replica's answer to the former round arrives while the new one is open, and again after it has closed.
+    for reached in [0, 1, 0] {
+        report(&mut state, 3, Some(reached));
+        assert_eq!(state.machines().get(NAME).unwrap().roster().stops(), []);
+    }
+    for id in 1..=3 {
+        assert_eq!(*state.machines().get(NAME).unwrap().standing(id), Standing::Agreed(Index(1)));
+    }
+}
