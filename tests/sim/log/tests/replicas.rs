@@ -93,3 +93,18 @@ fn a_new_type_is_lost_in_a_rollout_only_by_unregistered_replicas() {
 fn a_skipped_command_splits_only_unregistered_replicas() {
     assert_only_earlier_version_violates(SAME_STATE, &ordinary_application(Episode::AddedOperation));
 }
+
+#[test]
+fn idle_replicas_agree_again_after_their_machine_was_unregistered() {
+    let plan = Plan { local_pods: 2, ..ordinary_application(Episode::Unregistration) };
+    for faults in [0, 1] {
+        assert_eq!(violated(&Plan { has_digest: true, faults, ..plan.clone() }), BTreeSet::new());
+        assert_eq!(violated(&Plan { has_stable_snapshots: true, faults, ..plan.clone() }), BTreeSet::new());
+    }
+}
+
+#[test]
+fn idle_replicas_agree_again_after_faults() {
+    let plan = Plan { has_digest: true, faults: 3, ..ordinary_application(Episode::Silence) };
+    assert_eq!(violated(&plan), BTreeSet::new());
+}

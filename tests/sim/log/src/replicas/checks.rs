@@ -28,6 +28,7 @@ pub(super) const NO_CORRECT_STOP: &str = "no correct replica is stopped";
 pub(super) const NO_BROKEN_CHECKPOINT: &str = "a release with broken snapshots saves no checkpoint";
 pub(super) const ERASED: &str = "no checkpoint has what a purge has erased";
 pub(super) const IDLE: &str = "an idle machine saves nothing, and holds back nothing";
+pub(super) const VERIFIED: &str = "equal replicas are verified, even without input";
 pub(super) const PROGRESS: &str = "every start makes progress";
 
 /// How long two replicas may differ in the absence of faults: the interval of comparisons, and two rounds that time out.

@@ -1,14 +1,16 @@
 //! What administrators and Kubernetes do to an application in each [`Episode`].
 
 use super::application::{Flaw, Release, is_command};
-use super::checks::{DETECTION_TIME, IDLE, PROGRESS};
+use super::checks::{DETECTION_TIME, IDLE, PROGRESS, VERIFIED};
 use super::log::NAME;
+use super::member::on_machine;
 use super::plan::{Commands, Episode, Sdk};
 use super::replica::CHECKPOINT_INTERVAL;
 use super::situation::Situation;
 use super::world::{Pod, World};
 use std::collections::BTreeSet;
 use std::time::Duration;
+use synod_log::machines::{MachineAction, Standing};
 use synod_log::query::{digest_tag, name_digest};
 use synod_log::value::{CheckpointOperation, HistoryOperation, Operation, SystemEntryKind};
 use synod_log::{Index, Instant, Settings};
@@ -37,6 +39,21 @@ fn is_ready(pod: &Pod, index: Index) -> bool {
     running.is_some_and(|replica| replica.ready_at.is_some() && replica.applied >= index)
 }
 
+/// The pods whose replicas the log does not list as agreed; `None` unless there are several with equal fingerprints.
+fn unverified_pods(world: &World) -> Option<Vec<&str>> {
+    let (plan, machine) = (&world.env.plan, world.env.log.machine());
+    let writers = world.pods.iter().filter(|pod| pod.place.may_save);
+    let replicas: Vec<_> = writers.map(|pod| pod.replica.as_ref()).collect::<Option<_>>()?;
+    let states: BTreeSet<_> =
+        replicas.iter().map(|replica| Some(replica.visible()?.value())).collect::<Option<_>>()?;
+    if replicas.len() < 2 || states.len() > 1 || !(plan.has_digest || plan.has_stable_snapshots) {
+        return None;
+    }
+    let has_agreed = |id| machine.is_some_and(|machine| matches!(machine.standing(id), Standing::Agreed(_)));
+    let unverified = replicas.into_iter().filter(|replica| !has_agreed(replica.id));
+    Some(unverified.map(|replica| replica.place.name.as_str()).collect())
+}
+
 impl Director<'_> {
     pub(super) fn play(world: &mut World) {
         let mut director = Director { current: Release::first(world.env.plan.sdk), world, releases: 0 };
@@ -58,6 +75,8 @@ impl Director<'_> {
                 Episode::Idleness => director.idle(),
                 Episode::Restore => director.restore(),
                 Episode::Upgrade => director.upgrade(),
+                Episode::Silence => director.fall_silent(),
+                Episode::Unregistration => director.unregister(),
             }
         }
         director.settle();
@@ -290,6 +309,40 @@ impl Director<'_> {
             );
             env.violate(IDLE, evidence);
         }
+    }
+
+    fn fall_silent(&mut self) {
+        (self.world.has_commands, self.world.has_neighbours) = (false, false);
+        self.pause(seconds(20));
+        self.end_faults();
+        // A damaged checkpoint is replaced only after the next command, so `settle` requires progress once commands have resumed.
+        let end = self.world.env.log.last_index();
+        self.world.run_until(PROGRESS_TIMEOUT, |world| world.pods.iter().all(|pod| is_ready(pod, end)));
+        self.require_verification();
+        self.world.has_commands = true;
+    }
+
+    fn require_verification(&mut self) {
+        self.world
+            .run_until(DETECTION_TIME, |world| unverified_pods(world).is_none_or(|pods| pods.is_empty()));
+        match unverified_pods(self.world) {
+            None => {}
+            Some(pods) if pods.is_empty() => self.world.env.count(Situation::IdleReplicasAgreed),
+            Some(pods) => {
+                let evidence = format!("{pods:?} have not agreed");
+                self.world.env.violate(VERIFIED, evidence);
+            }
+        }
+    }
+
+    /// The last command may or may not have been compared by then.
+    fn unregister(&mut self) {
+        self.pause(seconds(4));
+        self.world.has_commands = false;
+        self.pause(seconds(4));
+        self.world.env.note(|| "the machine is unregistered".into());
+        self.world.env.log.administer(on_machine(MachineAction::Unregister));
+        self.fall_silent();
     }
 
     /// The restore repeats the later erasures. All pods then begin with an empty volume, as they must after `OTHER_LOG`.

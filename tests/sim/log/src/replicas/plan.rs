@@ -48,6 +48,10 @@ pub enum Episode {
     Restore,
     /// The pods get the new SDK, and the format level is raised, in any order.
     Upgrade,
+    /// The log gets no entries while the faults continue, so no input causes a comparison.
+    Silence,
+    /// The machine is unregistered, and its running replicas register it again. The log then gets no entries.
+    Unregistration,
 }
 
 /// The conditions of a run.
@@ -110,6 +114,7 @@ impl Plan {
         ];
         let mut episodes = Vec::from_iter(is_upgraded.then_some(Episode::Upgrade));
         episodes.extend([(); 4].map(|()| random.one_of(&kinds)));
+        episodes.push(Episode::Silence);
         Plan {
             seed,
             format_level: Settings::MACHINES_LEVEL - u32::from(is_upgraded),

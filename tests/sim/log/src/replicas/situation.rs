@@ -51,6 +51,7 @@ kinds! {
         StoppedByTest = "stopped_by_test",
         StoppedBeforeCommand = "stopped_before_command",
         IdleMachinePassed = "idle_machine_passed",
+        IdleReplicasAgreed = "idle_replicas_agreed",
         RaisedUnderReplicas = "level_raised_under_replicas",
         OldSdkOverlapped = "old_sdk_overlapped",
         PlainSaveRefused = "plain_save_refused",
