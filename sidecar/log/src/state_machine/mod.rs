@@ -12,14 +12,14 @@
 //! | `life_cycle`, `follow_up` | what retention sees of the features, and what its removals do to them |
 //! | `clock`, `epochs`, `grants`, `machines` | the other places where features meet |
 //! | `resolve`, `dry_run`, `housekeeping` | what a member looks up before it proposes, and what a leader proposes by itself |
-//! | `parts`, `stored`, [`export`] | the state for readers, as a snapshot, and as text |
+//! | `parts`, `snapshot_format`, [`export`] | the state for readers, as a snapshot, and as text |
 //! | `chain`, `invariants` | how members detect divergence and damage |
 //!
 //! A new operation is a variant in its feature's command, with a new format level. A new feature has a folder in `features`, and needs
 //! these here:
 //!
-//! 1. a field of [`SystemState`], with a number in `stored`, a getter in `parts`, a line in `invariants` and a [`Part`](export::Part)
-//!    of an export;
+//! 1. a field of [`SystemState`], with a number in `snapshot_format`, a getter in `parts`, a line in `invariants` and a
+//!    [`Part`](export::Part) of an export;
 //! 2. a variant of [`Operation`] in `command`, and its arm in `dispatch`;
 //! 3. the conversions of its replies in `outcome`, and of its errors in `errors`.
 
@@ -43,7 +43,7 @@ mod machines;
 mod outcome;
 mod parts;
 pub(crate) mod resolve;
-mod stored;
+mod snapshot_format;
 pub mod value;
 
 pub use crate::features::locks::{LockReply, LockStatus};

@@ -71,7 +71,8 @@ const STATE_FIELDS: [&str; 4] = [
 
 #[test]
 fn every_field_of_the_state_has_an_attack_or_needs_none() {
-    let source = include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../log/src/state_machine/stored.rs"));
+    let source =
+        include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/../log/src/state_machine/snapshot_format.rs"));
     let (_, rest) = source.split_once("struct StoredState<'a> {").unwrap();
     let (fields, _) = rest.split_once('}').unwrap();
     let declared: BTreeSet<_> =

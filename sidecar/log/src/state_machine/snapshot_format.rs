@@ -1,4 +1,4 @@
-//! The stored form of the state, as a snapshot has it.
+//! The format in which a snapshot stores the state.
 //!
 //! The format is one flat list of numbered fields, which must never change. It is kept apart from [`SystemState`], so that the state can
 //! be grouped by who owns it. Both conversions name every field of their result, so a field that is added to one side does not compile
