@@ -6,7 +6,7 @@ use crate::types::Index;
 use crate::types::settings::Limits;
 use core::time::Duration;
 
-/// What a machine may read of the rest of the state while it applies an operation.
+/// What a feature may read of the rest of the state while it applies an operation.
 #[derive(Debug)]
 pub(crate) struct Context {
     /// The client's grant, if it is remote and the operation may add records.

@@ -10,7 +10,7 @@
 //! | `conditions`, `conflicts`, `postings` | what an append may require, and the two indexes in which that is looked up |
 //! | `due`, `timers`, `jobs` | due times, and which entries are the jobs of a queue |
 //! | `checkpoint`, `configuration`, `grants`, `settings` | a saved state, a set of members, a client's share, and the replicated settings |
-//! | `context`, `errors`, `violation` | what a feature is told about the log, and how it reports a rejection or a broken invariant |
+//! | `context`, `errors`, `violation` | the context in which a feature applies an operation, its errors, and violations of invariants |
 //! | `encoding`, `limits`, `names`, `arithmetic` | the bytes, and the bounds of all input |
 
 pub(crate) mod arithmetic;
