@@ -92,7 +92,7 @@ impl LifeCycle {
 
     /// Whether the slots up to this point can be dropped without losing an entry that a rule, a timer, a reader or a queue needs.
     /// If they have unsealed entries, the caller must know that the default retention has expired them.
-    pub(crate) fn may_trim(&self, point: &SnapshotPoint, log: &LogView<'_>, holds: &impl Holds) -> bool {
+    fn may_trim(&self, point: &SnapshotPoint, log: &LogView<'_>, holds: &impl Holds) -> bool {
         if point.index > self.history.manifest.sealed_through {
             return self.may_trim_unsealed(point, log, holds);
         }

@@ -98,7 +98,7 @@ impl LifeCycle {
     }
 
     /// The index after which consumers and checkpoints hold every entry.
-    pub(crate) fn reader_hold(&self, log: &LogView<'_>, holds: &impl Holds) -> Index {
+    pub(super) fn reader_hold(&self, log: &LogView<'_>, holds: &impl Holds) -> Index {
         let readers = holds.consumers().chain(holds.checkpoints());
         readers.map(|reader| self.reader_limit(reader, log)).fold(log.last_index, Index::min)
     }

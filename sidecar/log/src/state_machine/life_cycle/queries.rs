@@ -9,7 +9,7 @@ use crate::life_cycle::{ExpiryScan, Local, PurgeStatus, Step, Work, Worker};
 use crate::state_machine::SystemState;
 use crate::types::retention::Policy;
 use crate::types::settings::Retention;
-use crate::types::{Index, MemberId, Slot, Time};
+use crate::types::{Index, MemberId, Time};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -86,12 +86,6 @@ impl SystemState {
         self.life_cycle.is_trim_due(point, &self.log_view(), &self.holds())
     }
 
-    /// Whether the slots up to this point can be dropped without losing an entry that a rule, a timer, a reader or a queue needs. If they
-    /// have unsealed entries, the caller must know that the default retention has expired them.
-    pub fn may_trim(&self, point: &SnapshotPoint) -> bool {
-        self.life_cycle.may_trim(point, &self.log_view(), &self.holds())
-    }
-
     /// The stored bytes from one seal to the next.
     pub fn seal_distance(&self, volume: u64) -> u64 {
         self.life_cycle.seal_distance(volume, &self.log_view())
@@ -100,11 +94,6 @@ impl SystemState {
     /// The size of the slots that are not sealed, in bytes.
     pub fn unsealed_bytes(&self) -> u64 {
         self.life_cycle.unsealed_bytes(&self.log_view())
-    }
-
-    /// Whether ages or a purge need a snapshot point after the `last` one.
-    pub fn does_history_need_point(&self, last: &SnapshotPoint) -> bool {
-        self.life_cycle.does_history_need_point(last, &self.log_view(), &self.holds())
     }
 
     /// The shortest span of log time that history waits for, if it waits.
@@ -116,11 +105,6 @@ impl SystemState {
     /// merges.
     pub fn due_tasks(&self, volume: u64) -> Vec<Work> {
         self.life_cycle.due_tasks(volume, &self.log_view(), &self.holds())
-    }
-
-    /// Whether a trim through `slot` must wait for the archive.
-    pub fn awaits_archive(&self, slot: Slot) -> bool {
-        self.life_cycle.awaits_archive(slot)
     }
 
     /// The stored bytes that retention would delete, and that have unfinished jobs or come after one.
@@ -137,11 +121,6 @@ impl SystemState {
     /// deduplication window.
     pub fn trim_limit(&self) -> Index {
         self.life_cycle.trim_limit(&self.log_view(), &self.holds())
-    }
-
-    /// The index after which consumers and checkpoints hold every entry.
-    pub fn reader_hold(&self) -> Index {
-        self.life_cycle.reader_hold(&self.log_view(), &self.holds())
     }
 
     /// The names of the members that have left, including those of former logs, unless their volumes are known to be destroyed.
