@@ -69,9 +69,9 @@ impl LifeCycle {
         Ok(())
     }
 
-    /// Whether [`LifeCycle::advance_history`] may have anything to do. In most logs it has not, and a batch can skip it.
-    pub(crate) fn may_advance(&self) -> bool {
-        !self.history.rules.former.is_empty() || self.history.deletions.last > Index(0)
+    /// Whether [`LifeCycle::advance_history`] may change the life cycle at log time `now`.
+    pub(crate) fn may_advance(&self, now: Duration) -> bool {
+        self.history.rules.lapsed(now) > 0 || self.may_advance_purge(now)
     }
 
     /// Ends grace periods, and advances the purge.

@@ -10,7 +10,7 @@
 
 use super::LifeCycle;
 use super::deletion::{Boundary, Cohorts, change_list, push_bounded};
-use super::history::Purge;
+use super::history::{Manifest, Purge};
 use super::holds::Holds;
 use super::log_view::LogView;
 use super::side_effects::{SideEffect, SideEffects};
@@ -56,6 +56,12 @@ pub struct PurgeStatus {
     pub age: Option<Duration>,
     /// What the purge waits for.
     pub delays: Vec<PurgeDelay>,
+}
+
+/// The index after which the first file begins that a sweep at `cursor` has not passed, or else the end of the sealed entries.
+fn next_unswept(manifest: &Manifest, cursor: Index) -> Index {
+    let unswept = manifest.files_in(Range { after: cursor, through: manifest.sealed_through });
+    unswept.first().map_or(manifest.sealed_through, |file| file.after)
 }
 
 impl LifeCycle {
@@ -142,8 +148,8 @@ impl LifeCycle {
     }
 
     /// The log time until the next purge starts by itself. An eighth of the deadline is left for the work.
-    fn time_to_purge(&self, log: &LogView<'_>) -> Option<Duration> {
-        let waited = log.log_time.minus(self.history.deletions.waiting_since?);
+    fn time_to_purge(&self, now: Duration) -> Option<Duration> {
+        let waited = now.minus(self.history.deletions.waiting_since?);
         Some((self.history.rules.policy.purge_within / 8 * 7).saturating_sub(waited))
     }
 
@@ -160,9 +166,26 @@ impl LifeCycle {
         self.history.removals.followed.through < purge.target
     }
 
+    /// Whether [`LifeCycle::advance_purge`] may change the life cycle at log time `now`.
+    pub(super) fn may_advance_purge(&self, now: Duration) -> bool {
+        let (manifest, deletions) = (&self.history.manifest, &self.history.deletions);
+        if deletions.last == Index(0) {
+            return false;
+        }
+        if deletions.trimmed != manifest.purged_through || deletions.clearing_since.is_some() {
+            return true;
+        }
+        match deletions.purge {
+            Some(purge) => {
+                purge.cursor >= purge.target || next_unswept(manifest, purge.cursor) > purge.cursor
+            }
+            None => self.is_purge_due(now),
+        }
+    }
+
     /// Moves deletions on through the stages of their purge, as far as that needs no task.
     pub(super) fn advance_purge(&mut self, log: &LogView<'_>, holds: &impl Holds, effects: &mut SideEffects) {
-        if self.is_purge_due(log) {
+        if self.is_purge_due(log.log_time) {
             self.start_automatic_purge(log, holds);
         }
         if let Some(purge) = self.history.deletions.purge {
@@ -186,14 +209,14 @@ impl LifeCycle {
     }
 
     /// A purge may rewrite every file, so it collects deletions for as long as the deadline and the table of tombstones allow.
-    fn is_purge_due(&self, log: &LogView<'_>) -> bool {
+    fn is_purge_due(&self, now: Duration) -> bool {
         let deletions = &self.history.deletions;
         // Each sweep moves the slot that the trim must reach, so a series of them could keep the first from finishing.
         let awaits_trim = deletions.trimmed != self.history.manifest.purged_through;
         if deletions.purge.is_some() || awaits_trim {
             return false;
         }
-        let is_deadline_near = self.time_to_purge(log) == Some(Duration::ZERO);
+        let is_deadline_near = self.time_to_purge(now) == Some(Duration::ZERO);
         is_deadline_near
             || self.is_table_nearly_full()
             || self.deletion_shares.is_any_nearly_used(deletions.pending)
@@ -204,9 +227,7 @@ impl LifeCycle {
         let manifest = &mut self.history.manifest;
         let deletions = &mut self.history.deletions;
         let Some(purge) = &mut deletions.purge else { return };
-        let unswept = manifest.files_in(Range { after: purge.cursor, through: manifest.sealed_through });
-        let gap_end = unswept.first().map_or(manifest.sealed_through, |file| file.after);
-        purge.cursor = purge.cursor.max(gap_end);
+        purge.cursor = purge.cursor.max(next_unswept(manifest, purge.cursor));
         if purge.cursor < purge.target {
             return;
         }
@@ -249,7 +270,7 @@ impl LifeCycle {
         let mut delays = Vec::new();
         let time_to_sweep = match deletions.purge {
             Some(purge) => purge.not_before.saturating_sub(log.log_time),
-            None => self.time_to_purge(log).unwrap_or_default(),
+            None => self.time_to_purge(log.log_time).unwrap_or_default(),
         };
         if !time_to_sweep.is_zero() {
             delays.push(PurgeDelay::Schedule(time_to_sweep));

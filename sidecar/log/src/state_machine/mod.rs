@@ -289,11 +289,7 @@ impl SystemState {
         let now = self.log_time;
         inject!(LockByWallClock, now = Duration::from_micros(self.entry_time.0));
         self.locks.expire(now);
-        if self.life_cycle.may_advance() {
-            self.change_life_cycle(|life_cycle, log, holds, effects| {
-                life_cycle.advance_history(log, holds, effects)
-            });
-        }
+        self.advance_history();
         let now = self.log_time;
         inject!(LeaseByWallClock, now = Duration::from_micros(self.entry_time.0));
         self.queues.expire(now, self.settings.format_level);

@@ -95,6 +95,18 @@ impl SystemState {
         }
     }
 
+    /// Lets the life cycle follow the log time of a batch. In most batches it has nothing to change, and its arguments are not built.
+    pub(super) fn advance_history(&mut self) {
+        if self.life_cycle.may_advance(self.log_time) {
+            self.change_life_cycle(|life_cycle, log, holds, effects| {
+                life_cycle.advance_history(log, holds, effects)
+            });
+        } else if let Some(purge) = self.history().deletions.purge {
+            // This is the only side effect of a purge that waits.
+            self.extend_idle_checkpoints(purge.target);
+        }
+    }
+
     pub(super) fn change_history(&mut self, operation: HistoryOperation) -> Result<(), ApplyError> {
         if let HistoryOperation::FollowUp(step) = &operation {
             self.follow_up(step, &[])?;
