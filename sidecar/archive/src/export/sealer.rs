@@ -20,8 +20,6 @@ use synod_log::{Digest, Index, Time, limits};
 
 /// The size of files doubles after each this many, so that a log of any size stays far below [`limits::HISTORY_FILES`].
 const FILES_PER_SIZE: usize = 32;
-/// The format level from which every member reads [`FileFormat::DividedBlocks`].
-const DIVIDED_BLOCKS_LEVEL: u32 = 13;
 const BUFFER_BYTES: usize = 256 << 10;
 /// What a record of the spool has beside its entry, unless that has a grant or a key.
 const RECORD_OVERHEAD_BYTES: usize = 30;
@@ -73,13 +71,11 @@ impl Sealer {
         format_level: u32,
         file_bytes: u64,
     ) -> io::Result<Sealer> {
-        let is_divided = format_level >= DIVIDED_BLOCKS_LEVEL;
-        let format = if is_divided { FileFormat::DividedBlocks } else { FileFormat::WholeBlocks };
         Ok(Sealer {
             file_bytes,
             sealed: SealedEntries { files: Vec::new(), last_gap: after },
             running: Running::default(),
-            spool: Spool::new(dir, hasher, format, after)?,
+            spool: Spool::new(dir, hasher, FileFormat::at_level(format_level), after)?,
         })
     }
 

@@ -95,7 +95,16 @@ pub enum FileFormat {
 
 impl FileFormat {
     /// The format level from which every member reads [`FileFormat::DividedBlocks`].
-    pub(crate) const DIVIDED_BLOCKS_LEVEL: u32 = 13;
+    const DIVIDED_BLOCKS_LEVEL: u32 = 13;
+
+    /// The format of new files in a log with this format level.
+    pub fn at_level(format_level: u32) -> FileFormat {
+        if format_level >= FileFormat::DIVIDED_BLOCKS_LEVEL {
+            FileFormat::DividedBlocks
+        } else {
+            FileFormat::WholeBlocks
+        }
+    }
 }
 
 /// The replacement of a range of slots or files by at most one file, with all that it needs of the replicated state.

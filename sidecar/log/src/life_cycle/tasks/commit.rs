@@ -126,8 +126,8 @@ impl LifeCycle {
                 .any(|file| self.rewrite_reason(&file.expiry, reader_hold, log, holds).is_some()),
             settings_version: log.settings.version,
             has_only_default_retention: history.has_only_default_retention(),
-            format: (log.settings.format_level >= FileFormat::DIVIDED_BLOCKS_LEVEL)
-                .then_some(FileFormat::DividedBlocks),
+            format: Some(FileFormat::at_level(log.settings.format_level))
+                .filter(|format| *format != FileFormat::default()),
             newest_queue: holds.queues().map(JobHolder::generation).max().unwrap_or(0),
         }
     }

@@ -197,14 +197,20 @@ impl SystemState {
         inject!(OnlyFirstEntryInWindow, count = 1);
         for (index, entry) in (first.0..).map(Index).zip(entries).take(count) {
             self.conflicts.add(index, entry, self.hasher, self.settings.conflict_window);
-            self.life_cycle.note_entry(entry);
-            self.machines.note_entry(index, entry);
-            if entry.is_transient() {
-                self.change_life_cycle(|life_cycle, log, _, _| life_cycle.note_transient_entry(log));
-            }
-            if entry.key_record().is_some() {
-                self.keys.record(index, self.log_time);
-            }
+            self.note_entry(index, entry);
+        }
+    }
+
+    /// Tells the features of an appended entry.
+    #[inline]
+    pub(crate) fn note_entry(&mut self, index: Index, entry: &Entry) {
+        self.life_cycle.note_entry(entry);
+        self.machines.note_entry(index, entry);
+        if entry.is_transient() {
+            self.change_life_cycle(|life_cycle, log, _, _| life_cycle.note_transient_entry(log));
+        }
+        if entry.key_record().is_some() {
+            self.keys.record(index, self.log_time);
         }
     }
 

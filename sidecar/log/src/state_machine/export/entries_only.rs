@@ -142,7 +142,8 @@ impl EntriesOnly {
         if let Ok(timers) = self.state.clock.timers_with(index, entries) {
             self.state.clock.note_appended(timers);
         }
-        self.state.index_entries(index, entries);
+        // The conflict window of an imported log begins after its last entry, so the terms need no hashes here.
+        self.state.note_entry(index, entry);
         self.state.stored_bytes += entry.size() as u64;
         Ok(())
     }
