@@ -92,7 +92,7 @@ fn list(member: &Member) -> Value {
 }
 
 /// Waits until the replicas of the first machine have these releases and states.
-async fn wait_for_states(member: &Member, expected: &[&str]) {
+pub(crate) async fn wait_for_states(member: &Member, expected: &[&str]) {
     until("the replicas have their states", || async {
         let list = list(member);
         let replicas = list["machines"][0]["replicas"].as_array().into_iter().flatten();

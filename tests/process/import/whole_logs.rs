@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::common::Cluster;
-use crate::machine_commands::start_bank;
+use crate::machine_commands::{start_bank, wait_for_states};
 use std::time::Duration;
 use synod_client::testing::ClusterOptions;
-use synod_client::{AppendOptions, Consistency, NewEntry};
+use synod_client::{AppendOptions, Consistency, Deduplication, IdempotencyKey, NewEntry};
 
 /// The only member of a new log.
 async fn start_old(extra: &[&str]) -> Cluster {
@@ -34,6 +34,15 @@ fn stop_and_export(member: &mut Member) -> String {
     let output = try_export(member, "");
     assert!(output.status.success(), "{}", stderr(&output));
     String::from_utf8(output.stdout).unwrap()
+}
+
+/// The leader appends the marker of a redaction when it has followed up on the erasure.
+async fn wait_for_tail(member: &Member, index: u64) {
+    until("the erasure has its marker", || async {
+        let tail = member.client().tail(Consistency::Linearizable).await.unwrap();
+        if tail == index { Ok(()) } else { Err(tail) }
+    })
+    .await;
 }
 
 fn deposit(amount: &'static str) -> NewEntry {
@@ -135,11 +144,7 @@ async fn an_export_has_no_erased_data_and_the_new_log_finishes_the_purge() {
     std::fs::write(old.dir.path().join("state"), "secret-state").unwrap();
     client_command(member, "checkpoint save --name app 2 state");
     client_command(member, "stream delete --erase user:1");
-    until("the erasure has its marker", || async {
-        let tail = member.client().tail(Consistency::Linearizable).await.unwrap();
-        if tail == 4 { Ok(()) } else { Err(tail) }
-    })
-    .await;
+    wait_for_tail(member, 4).await;
     let entries = client_command(member, "read -o json");
 
     member.terminate();
@@ -162,6 +167,95 @@ async fn an_export_has_no_erased_data_and_the_new_log_finishes_the_purge() {
     assert_eq!(std::fs::read_to_string(new.dir.path().join("fetched")).unwrap(), "clean");
     new.admin("purge --timeout 60s", "");
     assert!(!stop_and_export(&mut new.member).contains("user:1"));
+}
+
+/// The values of the fields with this name.
+fn values_of<'a>(name: &str, file: &'a str) -> Vec<&'a str> {
+    let start = format!(r#""{name}":""#);
+    file.match_indices(&start).filter_map(|(at, _)| file[at + start.len()..].split('"').next()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn no_digest_confirms_an_erased_entry_before_or_after_its_purge() {
+    let mut old = start_old(&[]).await;
+    let member = &mut old.members[0];
+    let (removed, redacted) =
+        ("append --stream u:7 --key pin7 1234", "append --stream order:1 --tag u:7 --key card7 5678");
+    for line in ["append --key kept other", removed, redacted] {
+        client_command(member, line);
+    }
+    let mixed = async |member: &Member| {
+        let deduplication = Deduplication::Key(IdempotencyKey::new("mixed"));
+        let entries = vec![NewEntry::new("public"), NewEntry::new("4321").tag("u:7")];
+        member
+            .client()
+            .append_entries(entries, AppendOptions { deduplication, ..AppendOptions::default() })
+            .await
+    };
+    mixed(member).await.unwrap();
+    // The session of this client stays open, and has not confirmed the outcome.
+    let client = member.client();
+    client.append_entries(vec![NewEntry::new("8765").tag("u:7")], AppendOptions::default()).await.unwrap();
+    let before = stop_and_export(member);
+    let digests = values_of("digest", &before);
+    assert!(digests.len() >= 5, "{before}");
+
+    for is_purged in [false, true] {
+        member.start();
+        member.ready().await;
+        if is_purged {
+            admin_command(member, "purge --timeout 60s");
+        } else {
+            client_command(member, "stream delete --erase u:7");
+            wait_for_tail(member, 8).await;
+        }
+        let file = stop_and_export(member);
+        assert!(
+            stderr(&try_export(member, "")).contains("warning: the export lacks 2 recent idempotency keys")
+        );
+        let kept = Vec::from_iter(digests.iter().filter(|digest| file.contains(**digest)));
+        assert_eq!(kept, [&digests[0]], "{file}");
+        assert_eq!(values_of("base64", &file), ["a2VwdA==", "bWl4ZWQ="], "only the keys `kept` and `mixed`");
+
+        let new = Imported::start(&file, "").await;
+        let entries = new.entries();
+        for retry in [removed, redacted] {
+            let output = synod(new.dir.path(), &format!("{retry} --minted-at 1 --socket new.sock"), b"");
+            assert!(stderr(&output).contains("FORGOTTEN/KEY"), "{output:?}");
+        }
+        let error = mixed(&new.member).await.unwrap_err().to_string();
+        assert!(error.contains("CONFLICT/KEY"), "{error}");
+        new.run("append --key kept other");
+        assert_eq!(new.entries(), entries);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn no_fingerprint_confirms_a_state_with_erased_data() {
+    let mut old = start_old(&[]).await;
+    let member = &mut old.members[0];
+    let bank = start_bank(member, "bank", "v1").await.unwrap();
+    bank.propose(deposit("1234").tag("u:7").tag("order:1")).await.unwrap();
+    let other = start_bank(member, "bank", "v1").await.unwrap();
+    wait_for_states(member, &["v1 agreed", "v1 agreed"]).await;
+    drop((bank, other));
+    let before = stop_and_export(member);
+    let fingerprints = [values_of("hash", &before), values_of("fingerprint", &before)];
+    assert!(fingerprints.iter().all(|values| !values.is_empty()), "{before}");
+
+    member.start();
+    member.ready().await;
+    client_command(member, "stream delete --erase u:7");
+    wait_for_tail(member, 3).await;
+    std::fs::write(old.dir.path().join("state"), 0_u64.to_be_bytes()).unwrap();
+    client_command(member, "checkpoint save --name bank 3 state");
+    let file = stop_and_export(member);
+    assert!(fingerprints.concat().iter().all(|value| !file.contains(value)), "{file}");
+    let new = Imported::start(&file, "").await;
+    let bank = start_bank(&new.member, "bank", "v1").await.unwrap();
+    assert_eq!(bank.propose(deposit("1")).await.unwrap(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -204,11 +298,46 @@ async fn a_volume_with_undecided_entries_is_refused() {
     let line = format!("append undecided --timeout 2s --socket {}", member.socket.display());
     assert!(!synod(old.dir.path(), &line, b"").status.success());
     member.kill();
-    let refused = try_export(member, "--copy-to copy");
+    let follower = old.members[(leader + 1) % 3].data_dir.display();
+    let refused = try_export(&old.members[leader], &format!("{follower} --copy-to copy"));
     assert!(
         stderr(&refused).contains("may have been acknowledged") && refused.stdout.is_empty(),
         "{refused:?}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_follower_that_was_behind_loses_nothing() {
+    let mut old = Cluster::start_formed(3).await;
+    let leader = old.leader().await;
+    let behind = (leader + 1) % 3;
+    client_command(&old.members[behind], "append one");
+    old.members[behind].terminate();
+    client_command(&old.members[leader], "append two");
+    // No entry shows this, so a comparison of the last indexes would not notice its loss.
+    client_command(&old.members[leader], "consumer register report");
+    for member in [leader, (leader + 2) % 3] {
+        old.members[member].terminate();
+    }
+
+    let export_with =
+        |other: usize| try_export(&old.members[behind], &old.members[other].data_dir.display().to_string());
+    for refused in [try_export(&old.members[behind], ""), export_with(behind)] {
+        assert!(stderr(&refused).contains("volumes of 2 voters") && refused.stdout.is_empty(), "{refused:?}");
+    }
+    let new = Imported::start(&String::from_utf8(export_with(leader).stdout).unwrap(), "").await;
+    assert_eq!(new.payloads("--from 1"), ["one", "two"]);
+    assert!(new.run("consumer list").contains("report"));
+
+    // The advice for a log that has lost its other volumes.
+    let recover =
+        format!("admin recover --from {} --to lone --name lone", old.members[behind].data_dir.display());
+    let report = String::from_utf8(synod(old.dir.path(), &recover, b"").stdout).unwrap();
+    let approval =
+        Vec::from_iter(report.split_whitespace().skip_while(|word| !word.starts_with("--approve")));
+    succeed(old.dir.path(), &format!("{recover} {}", approval.join(" ")), b"");
+    assert!(succeed(old.dir.path(), "admin export --format log lone", b"").contains(r#""text":"one""#));
 }
 
 #[tokio::test(flavor = "multi_thread")]

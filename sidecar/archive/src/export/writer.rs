@@ -4,7 +4,6 @@ use super::records::{EntryLine, FORMAT, Header, Record};
 use bytes::Bytes;
 use serde::Serialize;
 use std::io::{self, Write};
-use synod_log::deletion::Tombstones;
 use synod_log::export::{Base64, Export};
 use synod_log::value::LogEntry;
 use synod_log::{ClusterId, Digest, Index};
@@ -17,7 +16,6 @@ const CHECKPOINT_LINE_BYTES: usize = 48 << 10;
 pub struct LogWriter<W> {
     lines: Output<W>,
     export: Export,
-    tombstones: Tombstones,
 }
 
 #[derive(Debug)]
@@ -35,11 +33,11 @@ impl<W: Write> Output<W> {
 }
 
 impl<W: Write> LogWriter<W> {
-    /// Writes the header of the log `id`. `tombstones` has at least the erasures that are not purged.
+    /// Writes the header of the log `id`.
     ///
     /// # Errors
     /// If `out` fails; likewise for the other methods.
-    pub fn begin(out: W, id: ClusterId, export: Export, tombstones: Tombstones) -> io::Result<LogWriter<W>> {
+    pub fn begin(out: W, id: ClusterId, export: Export) -> io::Result<LogWriter<W>> {
         let (state, mut lines) = (export.state(), Output { out, count: 0 });
         let first_index = state.history().manifest.empty_through().next();
         lines.write(&Record::Log(Header {
@@ -49,17 +47,30 @@ impl<W: Write> LogWriter<W> {
             hash_key: state.hasher(),
             format_level: state.settings().format_level,
         }))?;
-        Ok(LogWriter { lines, export, tombstones })
+        Ok(LogWriter { lines, export })
     }
 
     /// Writes the next stored entry, without what an erasure has taken from it.
-    pub fn push_entry(&mut self, index: Index, LogEntry { time, entry }: LogEntry) -> io::Result<()> {
-        let entry = self.tombstones.without_erased_data(index, entry, self.export.state().hasher());
-        self.lines.write(&EntryLine::new(Some(index), time, &entry))
+    pub fn push_entry(&mut self, index: Index, logged: LogEntry) -> io::Result<()> {
+        self.export.push_entry(index, logged);
+        self.write_entries()
+    }
+
+    fn write_entries(&mut self) -> io::Result<()> {
+        while let Some((index, LogEntry { time, entry })) = self.export.pop_entry() {
+            self.lines.write(&EntryLine::new(Some(index), time, &entry))?;
+        }
+        Ok(())
+    }
+
+    fn end_entries(&mut self) -> io::Result<()> {
+        self.export.end_entries();
+        self.write_entries()
     }
 
     /// Writes the next bytes of the checkpoint with this digest.
     pub fn push_checkpoint(&mut self, digest: Digest, bytes: &[u8]) -> io::Result<()> {
+        self.end_entries()?;
         for chunk in bytes.chunks(CHECKPOINT_LINE_BYTES) {
             self.lines
                 .write(&Record::Checkpoint { digest, base64: Base64(Bytes::copy_from_slice(chunk)) })?;
@@ -67,13 +78,16 @@ impl<W: Write> LogWriter<W> {
         Ok(())
     }
 
-    /// Writes the state and the last line, without which an import rejects the file.
-    pub fn finish(self) -> io::Result<()> {
-        let LogWriter { mut lines, export, .. } = self;
+    /// Writes the state and the last line, without which an import rejects the file. Returns [`Export::forgotten_keys`].
+    pub fn finish(mut self) -> io::Result<u64> {
+        self.end_entries()?;
+        let LogWriter { mut lines, export } = self;
+        let forgotten_keys = export.forgotten_keys();
         for part in export.into_parts() {
             lines.write(&Record::State(Box::new(part)))?;
         }
         lines.write(&Record::End { lines: lines.count })?;
-        lines.out.flush()
+        lines.out.flush()?;
+        Ok(forgotten_keys)
     }
 }

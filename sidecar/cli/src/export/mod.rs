@@ -23,7 +23,7 @@ const EXAMPLES: &str = "Examples:
   synod admin export --format parquet --to s3://lake/shop
   synod admin export --format parquet --to lake --archive s3://backups/prod/shop
   synod admin export /data > entries.jsonl
-  synod admin export --format log /data > log.jsonl
+  synod admin export --format log data-0 data-1 > log.jsonl
   synod admin export --format log --archive s3://backups/prod/shop > log.jsonl";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -40,13 +40,14 @@ enum FileFormat {
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct Options {
-    /// For jsonl and log: the member's data directory. The member must be stopped; nothing is written to it.
-    #[arg(required_unless_present_any = ["to", "format"], conflicts_with_all = ["to", "output", "file_bytes"])]
-    dir: Option<PathBuf>,
+    /// For jsonl and log: the data directory of a stopped member; nothing is written to it. For log, name those of a majority of
+    /// the voters, because only together do they know the newest entries.
+    #[arg(value_name = "DIR", required_unless_present_any = ["to", "format"], conflicts_with_all = ["to", "output", "file_bytes"])]
+    dirs: Vec<PathBuf>,
     /// The format of the entries.
     #[arg(long, value_enum, default_value_t = FileFormat::Jsonl)]
     format: FileFormat,
-    /// Make a copy of DIR in this empty directory and read that: needed after a member was killed.
+    /// Make a copy of each DIR in this empty directory and read that: needed after a member was killed.
     #[arg(long, value_name = "DIR", conflicts_with = "to")]
     copy_to: Option<PathBuf>,
     /// The first index of DIR to print.
@@ -119,8 +120,11 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
 }
 
 fn export_entries(options: Options) -> anyhow::Result<()> {
-    let Options { dir: Some(dir), archive: None, copy_to, from, .. } = options else {
-        bail!("JSON lines need a data directory, and no --archive: name one, or use --format log or parquet");
+    let Options { dirs, archive, copy_to, from, .. } = options;
+    let (Ok([dir]), None) = (<[PathBuf; 1]>::try_from(dirs), archive) else {
+        bail!(
+            "JSON lines need one data directory, and no --archive: name one, or use --format log or parquet"
+        );
     };
     offline::export(&offline::ExportOptions { directory: offline::Directory { dir, copy_to }, from })
 }
@@ -131,15 +135,15 @@ async fn export_whole_log(options: Options) -> anyhow::Result<()> {
         "--format log writes all of a log to standard output: remove --to and --from"
     );
     let repository = options.archive.as_ref().map(|url| options.store.open(url)).transpose()?;
-    let source = match (options.dir, repository) {
-        (Some(dir), repository) => {
-            whole_log::Source::of_volume(&offline::Directory { dir, copy_to: options.copy_to }, repository)?
+    let source = match (options.dirs.as_slice(), repository) {
+        (dirs @ [_, ..], repository) => {
+            whole_log::Source::of_volumes(dirs, options.copy_to.as_deref(), repository)?
         }
-        (None, Some(repository)) => {
+        ([], Some(repository)) => {
             let archive = repository.select(options.member.socket.log_id()).await?;
             whole_log::Source::of_archive(archive.with_branch(options.branch)).await?
         }
-        (None, None) => bail!("--format log needs the data directory of a stopped member, or --archive"),
+        ([], None) => bail!("--format log needs the data directories of stopped members, or --archive"),
     };
     source.export().await
 }

@@ -2,17 +2,17 @@
 
 use super::archive::download;
 use super::volume::{self, Volume};
-use crate::offline::Directory;
 use crate::status::byte_progress_bar;
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use indicatif::ProgressFinish;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufWriter, Write};
+use std::path::{Path, PathBuf};
 use synod_archive::export::LogWriter;
 use synod_archive::{Archive, Catalog, Repository, Tail};
 use synod_files::history::{Cache, Direction, FileReader};
 use synod_log::deletion::Tombstones;
-use synod_log::export::Export;
+use synod_log::export::{Export, ExportError};
 use synod_log::history::{self, HistoryFile, LocalCopy, Range, Storage};
 use synod_log::value::{Checkpoint, LogEntry};
 use synod_log::{ClusterId, Index, SystemState};
@@ -38,15 +38,20 @@ enum Store {
 }
 
 impl Source {
-    pub(super) fn of_volume(directory: &Directory, backup: Option<Repository>) -> anyhow::Result<Source> {
-        let (volume, Tail { state, unsealed }) = volume::open(directory)?;
+    pub(super) fn of_volumes(
+        dirs: &[PathBuf],
+        copy_to: Option<&Path>,
+        backup: Option<Repository>,
+    ) -> anyhow::Result<Source> {
+        let (volume, Tail { state, unsealed }) = volume::open_newest(dirs, copy_to)?;
         let archive = backup.map(|repository| repository.archive(volume.cluster));
         // Fail before the first line, and not after hours.
         for file in state.history().manifest.files.iter().filter(|_| archive.is_none()) {
             if local_copy(&volume, file) < LocalCopy::Whole {
                 bail!(
-                    "this volume lacks the entries {}, which it has evicted or not fetched yet: add --archive with the URL of the \
-                     backup, or export the volume of another member",
+                    "{} lacks the entries {}, which it has evicted or not fetched yet: add --archive with the URL of the \
+                     backup, or name the volume of another member first",
+                    volume.dir.display(),
                     file.range()
                 );
             }
@@ -64,7 +69,8 @@ impl Source {
     pub(super) async fn export(self) -> anyhow::Result<()> {
         let erasures = self.find_erasures().await?;
         let Source { state, replayed, store } = self;
-        let export = Export::new(state, |checkpoint| store.has_checkpoint(checkpoint))?;
+        let export = Export::new(state, erasures, |checkpoint| store.has_checkpoint(checkpoint));
+        let export = export.map_err(|error| store.explain(error))?;
         let manifest = export.state().history().manifest.clone();
         // Several names or indexes may have the same bytes.
         let listed = export.state().checkpoints().states();
@@ -76,7 +82,7 @@ impl Source {
         let bar = byte_progress_bar(file_bytes + checkpoint_bytes)?;
         let bar = bar.with_message("exporting").with_finish(ProgressFinish::AndClear);
         let out = BufWriter::with_capacity(BUFFER_BYTES, io::stdout());
-        let mut writer = LogWriter::begin(out, store.cluster(), export, erasures)?;
+        let mut writer = LogWriter::begin(out, store.cluster(), export)?;
         for file in &manifest.files {
             let (reader, _dir) = store.open(file, LocalCopy::Whole).await?;
             for read in reader.entries(file.after.next()..=file.through, Direction::Forward) {
@@ -94,7 +100,13 @@ impl Source {
             store.copy_checkpoint(checkpoint, &mut writer).await?;
             bar.inc(checkpoint.length);
         }
-        Ok(writer.finish()?)
+        if let forgotten @ 1.. = writer.finish()? {
+            eprintln!(
+                "warning: the export lacks {forgotten} recent idempotency keys of erased or removed entries, because they could \
+                 confirm erased data. A retry of such an append is appended again, unless it has `minted_at`"
+            );
+        }
+        Ok(())
     }
 
     /// The erasures whose entries are still stored.
@@ -132,6 +144,20 @@ impl Store {
         match self {
             Store::Volume(volume, _) => volume.cluster,
             Store::Archive(archive, _) => archive.cluster(),
+        }
+    }
+
+    /// The advice of these errors is for a log that can be started, and an archive may have none.
+    fn explain(&self, error: ExportError) -> anyhow::Error {
+        match (self, &error) {
+            (
+                Store::Archive(..),
+                ExportError::UnfinishedErasure(_) | ExportError::ErasedCheckpoint { .. },
+            ) => anyhow!(
+                "{error}. If no log runs on this archive, as after an import, first create one with `synod admin restore`, and then \
+                 export its volume. Otherwise run `synod admin backup flush` before the next export"
+            ),
+            _ => error.into(),
         }
     }
 

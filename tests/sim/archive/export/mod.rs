@@ -5,6 +5,7 @@ mod fields;
 use super::seed_range;
 use super::store::FaultyStore;
 use futures::executor::block_on;
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -92,10 +93,10 @@ impl Replica {
     }
 
     fn export(&self) -> Result<Vec<u8>, ExportError> {
-        let export = Export::new(self.state.clone(), |_| true)?;
+        let export = Export::new(self.state.clone(), self.tombstones(), |_| true)?;
         let listed = export.state().checkpoints().states();
         let mut text = Vec::new();
-        let mut writer = LogWriter::begin(&mut text, ClusterId([1; 16]), export, self.tombstones()).unwrap();
+        let mut writer = LogWriter::begin(&mut text, ClusterId([1; 16]), export).unwrap();
         for (index, logged) in self.entries() {
             writer.push_entry(index, logged).unwrap();
         }
@@ -157,7 +158,7 @@ fn assert_same_entries(old: &Replica, new: &Replica) -> usize {
     let (old_entries, new_entries) = (old.entries(), new.entries());
     let (old_tombstones, new_tombstones) = (old.tombstones(), new.tombstones());
     assert_eq!(old_entries.len(), new_entries.len());
-    let mut erased = 0;
+    let (mut erased, last_erasure) = (0, old.state.history().removals.last_erasure);
     for ((index, before), (new_index, after)) in old_entries.into_iter().zip(new_entries) {
         assert_eq!(
             (index, before.time, before.entry.following),
@@ -174,22 +175,51 @@ fn assert_same_entries(old: &Replica, new: &Replica) -> usize {
         let is_erased =
             before.system_kind().is_none() && unerased.is_none_or(|entry| entry.system_kind().is_some());
         if !is_erased {
-            assert_eq!(before, after, "entry {index}");
+            // Only a key can differ, and only before an erasure.
+            if before.key_record().is_none() || index > last_erasure {
+                assert_eq!(before, after, "entry {index}");
+            }
+            assert_eq!(as_read(before), as_read(after), "entry {index}");
             continue;
         }
         erased += 1;
         assert!(after.payload.is_empty() && !after.has_headers(), "entry {index}: {after:?}");
         assert_eq!(after.system_kind(), Some(SystemEntryKind::Redacted));
-        assert!(
-            before
-                .terms(old.state.hasher())
-                .all(|term| after.terms(new.state.hasher()).any(|own| own == term))
-        );
-        if let Some(record) = before.key_record() {
-            assert!(after.has_key(record.key) && after.key_record().unwrap().key != record.key);
-        }
+        let key = before.key_record().map(|record| old.state.hasher().key(record.key));
+        let mut terms = before.terms(old.state.hasher()).filter(|term| Some(*term) != key);
+        assert!(terms.all(|term| after.terms(new.state.hasher()).any(|own| own == term)));
     }
     erased
+}
+
+/// Before an erasure, a key stays exactly if its entry has its content, and its digest if all entries of its append have.
+fn assert_keys_confirm_nothing(old: &Replica, new: &Replica) {
+    let entries = BTreeMap::from_iter(new.entries());
+    let has_content = |index: Index| {
+        let kind = entries.get(&index).map(|logged| logged.entry.system_kind());
+        kind.is_some_and(|kind| !matches!(kind, Some(SystemEntryKind::Redacted | SystemEntryKind::KeyOnly)))
+    };
+    let last_erasure = old.state.history().removals.last_erasure;
+    for (index, LogEntry { entry, .. }) in old.entries().iter().filter(|(index, _)| *index < last_erasure) {
+        let expected = entry.key_record().filter(|_| has_content(*index)).map(|record| {
+            let is_whole = (0..record.entries).all(|offset| has_content(index.plus(offset.into())));
+            (record.key, if is_whole { record.digest } else { 0 })
+        });
+        let found = entries[index].entry.key_record().map(|record| (record.key, record.digest));
+        assert_eq!(found, expected, "entry {index}");
+    }
+}
+
+/// Each session has all outcomes from its first append after the last erasure on, and no other.
+fn assert_sessions_confirm_nothing(old: &SystemState, new: &SystemState) {
+    let (mut expected, last_erasure) = (json!(old.sessions()), old.history().removals.last_erasure.0);
+    for session in expected["open"].as_object_mut().unwrap().values_mut().filter(|_| last_erasure > 0) {
+        let commands = session["commands"].as_array().unwrap().clone().into_iter();
+        session["commands"] = commands
+            .skip_while(|own| own["outcome"]["appended"]["first"].as_u64() <= Some(last_erasure))
+            .collect();
+    }
+    assert_eq!(json!(new.sessions()), expected);
 }
 
 fn assert_same_listings(old: &SystemState, new: &SystemState) {
@@ -218,10 +248,8 @@ fn assert_same_listings(old: &SystemState, new: &SystemState) {
         ),
         |state| state.queues().clone(),
         |state| state.schedules().clone(),
-        |state| state.sessions().clone(),
         |state| state.consumers().clone(),
         |state| (state.hold_limits().clone(), state.deletion_shares().clone()),
-        |state| state.keys().has_recent(state.log_time(), state.settings().deduplication_window),
         // Locks also remember their recent changes, which no snapshot has either.
         |state| synod_log::encoding::encode(state.locks()),
     );
@@ -229,6 +257,11 @@ fn assert_same_listings(old: &SystemState, new: &SystemState) {
         assert!(old.checkpoints().get(name).ends_with(listed), "{name}");
     }
     let erasure = old.history().removals.last_erasure;
+    if erasure == Index(0) {
+        assert_same!(|state| state
+            .keys()
+            .has_recent(state.log_time(), state.settings().deduplication_window));
+    }
     for (name, _) in old.checkpoints().by_name() {
         assert_eq!(old.checkpoints().usable(name, erasure), new.checkpoints().get(name), "{name}");
     }
@@ -260,6 +293,8 @@ fn move_log(seed: u64, met: &mut BTreeSet<&'static str>) {
         let new = Replica::import(&text);
         let erased = assert_same_entries(&old, &new);
         assert_same_listings(&old.state, &new.state);
+        assert_keys_confirm_nothing(&old, &new);
+        assert_sessions_confirm_nothing(&old.state, &new.state);
 
         let (state, manifest) = (&new.state, &new.state.history().manifest);
         let features: [_; FEATURES] = [

@@ -154,6 +154,17 @@ impl Machines {
         }
     }
 
+    /// Forgets the fingerprints of states that may have had erased data, given the last erasure of the whole log.
+    pub(crate) fn forget_erased_fingerprints(&mut self, last_erasure: Index) {
+        for machine in &mut self.0 {
+            let erasure = machine.last_erasure(last_erasure);
+            let Record { comparisons, origins, .. } = Arc::make_mut(&mut machine.record);
+            comparisons.open.take_if(|round| round.index < erasure);
+            comparisons.verdict.take_if(|verdict| verdict.index < erasure);
+            origins.retain(|index, _| *index >= erasure);
+        }
+    }
+
     /// Takes note of an appended entry. Entries without a type or tags may be left out.
     #[inline]
     pub(crate) fn note_entry(&mut self, index: Index, entry: &Entry) {

@@ -328,6 +328,18 @@ impl Sessions {
         }
     }
 
+    /// Forgets each session's outcomes before its first append after `index`, and with them the digests of their content. That
+    /// includes rejected appends, whose content a later attempt may have appended. A retry of any of them is rejected.
+    pub(crate) fn forget_outcomes_through(&mut self, index: Index) {
+        let is_later = |cached: &CachedOutcome| matches!(cached.outcome, Outcome::Appended { first, .. } if first > index);
+        let mut open = core::mem::take(&mut self.open);
+        for Session { commands, .. } in open.values_mut() {
+            commands.drain(..commands.iter().position(is_later).unwrap_or(commands.len()));
+        }
+        *self = Sessions { last_id: self.last_id, open, ..Sessions::default() };
+        self.rebuild_indexes();
+    }
+
     pub(crate) fn check_invariants(&self, last_index: Index, log_time: Duration) -> Result<(), Violation> {
         const PART: &str = "sessions";
         let mut rebuilt = Sessions { last_id: self.last_id, ..Sessions::default() };

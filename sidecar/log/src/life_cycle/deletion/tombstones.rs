@@ -1,7 +1,7 @@
 //! The deletions that are not purged yet. Each member derives this table from its log.
 
 use crate::model::entry::{Entry, SystemEntryKind};
-use crate::model::terms::{NameDigest, TermHasher, erased_digests, name_digest};
+use crate::model::terms::{NameDigest, erased_digests, name_digest};
 use crate::types::Index;
 use alloc::collections::BTreeSet;
 
@@ -73,16 +73,16 @@ impl Tombstones {
         ends.max().unwrap_or_default()
     }
 
-    /// The entry as it is stored, but without the payload and the headers that an erasure has taken from it.
+    /// The entry as it is stored, but without the payload, the headers and the key that an erasure has taken from it.
     ///
     /// Unlike a view, it keeps the tags, so that the tombstones hide it and a purge removes it as they would the original.
-    pub fn without_erased_data(&self, index: Index, entry: Entry, hasher: TermHasher) -> Entry {
+    pub(crate) fn without_erased_data(&self, index: Index, entry: Entry) -> Entry {
         if self.erased.is_empty() || entry.system_kind().is_some() {
             return entry;
         }
         let streams = entry.tag_bytes().map(name_digest).chain(entry.former_tags().iter().copied());
         match streams.filter_map(|stream| first(&self.erased, &stream, index, Index(u64::MAX))).min() {
-            Some(erasure) => entry.without_erased_data(erasure, hasher),
+            Some(erasure) => entry.without_erased_data(erasure),
             None => entry,
         }
     }

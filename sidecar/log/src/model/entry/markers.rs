@@ -192,20 +192,21 @@ impl Entry {
         Entry { fields: self.fields.with(MARKER, Some(&[marker as u8])), ..self }
     }
 
-    fn is_key_hashed(&self) -> bool {
+    /// Whether this is only what remains of a redacted or removed entry. Its key, if it has one, is then hashed.
+    pub(crate) fn has_lost_content(&self) -> bool {
         matches!(self.system_kind(), Some(SystemEntryKind::Redacted | SystemEntryKind::KeyOnly))
     }
 
     /// Whether this is the first entry of an append with this idempotency key.
     pub fn has_key(&self, key: &[u8]) -> bool {
         self.key_record().is_some_and(|record| {
-            if self.is_key_hashed() { record.key.ends_with(&name_digest(key)) } else { record.key == key }
+            if self.has_lost_content() { record.key.ends_with(&name_digest(key)) } else { record.key == key }
         })
     }
 
     pub(super) fn key_term(&self, hasher: TermHasher) -> Option<TermHash> {
         let key = self.key_record()?.key;
-        let stored = key.first_chunk().filter(|_| self.is_key_hashed());
+        let stored = key.first_chunk().filter(|_| self.has_lost_content());
         Some(stored.map_or_else(|| hasher.key(key), |term| TermHash(u64::from_le_bytes(*term))))
     }
 
@@ -219,11 +220,10 @@ impl Entry {
     }
 
     /// As [`Entry::redacted`], for an entry whose erasure is not purged yet. It keeps the digests of its former streams, by
-    /// which that erasure finds it, and a hash of its key.
-    pub(crate) fn without_erased_data(&self, erasure: Index, hasher: TermHasher) -> Entry {
+    /// which that erasure finds it.
+    pub(crate) fn without_erased_data(&self, erasure: Index) -> Entry {
         let mut remains = self.redacted(erasure);
         remains.fields = remains.fields.with(FORMER_TAGS, self.fields.find(FORMER_TAGS));
-        remains.keep_hashed_key(self, hasher);
         remains
     }
 
@@ -235,7 +235,7 @@ impl Entry {
     /// Gives what remains of `original` its key record, with the key hashed, so that a retry is still recognized.
     pub(crate) fn keep_hashed_key(&mut self, original: &Entry, hasher: TermHasher) {
         match original.key_record() {
-            Some(record) if original.is_key_hashed() => self.set_key_record(record),
+            Some(record) if original.has_lost_content() => self.set_key_record(record),
             Some(record) => self.set_key_record(KeyRecord { key: &hashed_key(record.key, hasher), ..record }),
             None => {}
         }

@@ -12,6 +12,7 @@
 
 mod assembly;
 mod entries_only;
+mod erased;
 mod parts;
 
 pub use crate::model::encoding::text::Base64;

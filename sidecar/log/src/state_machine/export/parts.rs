@@ -1,5 +1,6 @@
 //! The parts of the replicated state that an export has.
 
+use super::erased::ErasureFilter;
 use crate::features::checkpoints::Checkpoints;
 use crate::features::consumers::Consumers;
 use crate::features::keys::IndexedKeys;
@@ -9,11 +10,12 @@ use crate::features::provenance::{Provenance, SpecRecord};
 use crate::features::queues::Queues;
 use crate::features::schedules::Schedules;
 use crate::features::sessions::Sessions;
-use crate::life_cycle::deletion::{Boundary, DeletionShares};
+use crate::life_cycle::deletion::{Boundary, DeletionShares, Tombstones};
 use crate::life_cycle::history::{Deletions, History, Manifest};
 use crate::life_cycle::retention::{Ages, Overhead, Removals, Rules, Timeline};
 use crate::life_cycle::{HoldLimits, LifeCycleParts};
 use crate::model::checkpoint::Checkpoint;
+use crate::model::entry::LogEntry;
 use crate::model::timers::Timers;
 use crate::state_machine::SystemState;
 use crate::types::settings::Settings;
@@ -104,7 +106,7 @@ pub(super) struct TimerRecords {
 pub enum ExportError {
     /// The leader's follow-up needs the entries as they were appended.
     #[error(
-        "the log stopped before it had finished the erasure at index {0}, and an export never has erased data: start the log, \
+        "the log has not finished the erasure at index {0}, and an export never has erased data: start the log, \
          let it run for a few seconds, and export again"
     )]
     UnfinishedErasure(Index),
@@ -121,23 +123,29 @@ pub enum ExportError {
     },
     /// The source lacks the bytes of a checkpoint.
     #[error(
-        "the newest checkpoint of {0:?} is missing or damaged here: export the volume of another member, or run `synod admin \
+        "the newest checkpoint of {0:?} is missing or damaged here: name the volume of another member first, or run `synod admin \
          backup flush` and export the backup"
     )]
     MissingCheckpoint(String),
 }
 
-/// The state of a log that can be exported.
+/// A log that can be exported. Its entries pass through here, so that neither they nor its state tell anything of erased data.
 #[derive(Debug)]
-pub struct Export(SystemState);
+pub struct Export {
+    state: SystemState,
+    entries: ErasureFilter,
+    forgotten_keys: u64,
+}
 
 impl Export {
-    /// Leaves out the checkpoints that may have erased data, as a purge does, and the older ones that the source lacks.
+    /// Leaves out the checkpoints that may have erased data, as a purge does, and the older ones that the source lacks. The digests
+    /// of such data in sessions and machines go too. `tombstones` has at least the erasures that are not purged.
     ///
     /// # Errors
     /// If the log could not continue without one of them, or without erased entries.
     pub fn new(
         mut state: SystemState,
+        tombstones: Tombstones,
         has_checkpoint: impl Fn(&Checkpoint) -> bool,
     ) -> Result<Export, ExportError> {
         let removals = &state.history().removals;
@@ -159,17 +167,46 @@ impl Export {
             }
             state.checkpoints.retain(&name, |checkpoint| present.contains(checkpoint));
         }
-        Ok(Export(state))
+        let last_erasure = state.history().removals.last_erasure;
+        if last_erasure > Index(0) {
+            state.sessions.forget_outcomes_through(last_erasure);
+            state.machines.forget_erased_fingerprints(last_erasure);
+        }
+        Ok(Export { state, entries: ErasureFilter::new(tombstones, last_erasure), forgotten_keys: 0 })
+    }
+
+    /// Adds the next stored entry.
+    pub fn push_entry(&mut self, index: Index, logged: LogEntry) {
+        if self.entries.push(index, logged) {
+            // As after a purge, a retry that says when its key was made is rejected, and not appended again.
+            self.state.keys.note_dropped(index);
+            self.forgotten_keys += u64::from(!self.state.is_past_deduplication(index));
+        }
+    }
+
+    /// Declares that all entries were added.
+    pub fn end_entries(&mut self) {
+        self.entries.end();
+    }
+
+    /// The next entry as the export has it; `None` if more entries must be added first.
+    pub fn pop_entry(&mut self) -> Option<(Index, LogEntry)> {
+        self.entries.pop()
+    }
+
+    /// The number of idempotency keys that were left out, although the log would still have recognized their retries.
+    pub fn forgotten_keys(&self) -> u64 {
+        self.forgotten_keys
     }
 
     /// The state, which lists only the checkpoints that the export has.
     pub fn state(&self) -> &SystemState {
-        &self.0
+        &self.state
     }
 
     /// The lines of the state.
     pub fn into_parts(self) -> Vec<Part> {
-        parts_of(self.0)
+        parts_of(self.state)
     }
 }
 
