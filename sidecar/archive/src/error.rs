@@ -49,8 +49,8 @@ pub enum Error {
     },
     /// The object with this path is intact, but has an earlier format.
     #[error(
-        "object {0} has an unknown format, and is left unchanged: use another location for new backups. An archive of 0.3.0 or \
-         older needs `migration/migrate` (docs/operate/upgrade.md)"
+        "object {0} has an unknown format, and is left unchanged. An archive of 0.3.0 or older is read only by \
+         `migration/migrate` (docs/operate/upgrade.md), and a log that is to write backups needs another location"
     )]
     UnknownFormat(String),
     /// An object with this path does not exist.

@@ -54,6 +54,23 @@ async fn a_machine_does_not_replay_a_file_that_lacks_entries() {
     assert_eq!(log.payloads("--type deposit"), ["5"]);
     let error = start_bank(&log.member, "bank", "v1").await.err().unwrap().to_string();
     assert!(error.contains("COMPACTED"), "{error}");
+
+    let raw_read = |options: &str| {
+        stderr(&synod(log.dir.path(), &format!("read --from 1 --socket new.sock {options}"), b""))
+    };
+    let advice = raw_read("--mode raw");
+    assert!(advice.contains("`retained_only` in a read that is not raw"), "{advice}");
+    assert_eq!(raw_read("--retained-only"), "");
+}
+
+#[test]
+#[ignore = "suite: process"]
+fn an_imported_erasure_is_exported_only_after_a_restore() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = format!(r#"{CLEAN}{{"tags": ["user:1"], "tombstone": "erase"}}"#);
+    succeed(dir.path(), "admin import - --to archive", file.as_bytes());
+    let refused = synod(dir.path(), "admin export --format log --archive archive", b"");
+    assert!(stderr(&refused).contains("`synod admin restore`") && refused.stdout.is_empty(), "{refused:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,6 +131,13 @@ fn a_bad_record_is_named_by_its_line_and_leaves_nothing() {
         (r#"{"text": "x", "time": "2999-01-01T00:00:00Z"}"#, "in the future"),
         (r#"{"text": "x", "time": "2022-01-01T00:00:00"}"#, "with its zone"),
         (r#"{"text": "x", "time": 1700000000}"#, "with its zone"),
+        (r#"{"text": "x", "due_time": "9999-12-31T23:59:59-01:00"}"#, "to 9999"),
+        (r#"{"text": "x", "time": "1970-01-01T00:00:00Z"}"#, "no entry can have the time"),
+        (r#"{"text": "x", "headers": {"a": "1", "a": "2"}}"#, r#"the header "a" is repeated"#),
+        (r#"{"text": "x", "redacted": true}"#, "no payload and no headers"),
+        (r#"{"headers": {"a": "1"}, "redacted": true}"#, "no payload and no headers"),
+        (r#"{"text": "x", "index": 1.8446744073709552e+19}"#, "has rounded this number"),
+        (r#"{"text": "x", "index": 18446744073709552000}"#, "has rounded this number"),
         (r#"{"tombstone": "delete"}"#, "only tag"),
         (r#"{"text": "x", "internal": {"following": 1}}"#, "record `log`"),
         (r#"{"end": {"lines": 3}}"#, "record `log`"),

@@ -415,7 +415,9 @@ pub fn compacted(first: Index, checkpoint: Option<Index>) -> Failure {
             format!("{begins}: load the checkpoint at index {index} and read the entries after it")
         }
         None => {
-            format!("{begins}: to go on without them, read from there, or set `retained_only`. {RULE_ADVICE}")
+            format!(
+                "{begins}: to go on without them, read from there, or set `retained_only` in a read that is not raw. {RULE_ADVICE}"
+            )
         }
     };
     let checkpoint = checkpoint.map(|index| index.0);

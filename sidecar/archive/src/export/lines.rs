@@ -72,6 +72,20 @@ pub(super) fn parse<T: DeserializeOwned>(line: &[u8]) -> Result<T, String> {
             return "it has a carriage return without a line feed: save the file with LF or CRLF".to_owned();
         }
         // The parser sees one line at a time, so its own line number is always 1.
-        error.to_string().replace(" at line 1 column ", ", at column ")
+        let message = error.to_string().replace(" at line 1 column ", ", at column ");
+        if is_about_rounded_integer(&message) {
+            return format!(
+                "{message}: a tool such as jq has rounded this number. Use the original file, and edit it only with a tool that \
+                 keeps integers of 64 bits exact"
+            );
+        }
+        message
     })
+}
+
+/// Whether the parser has rejected a floating-point number that is too large to be an exact integer. Only its message has the number.
+fn is_about_rounded_integer(message: &str) -> bool {
+    let number =
+        message.strip_prefix("invalid type: floating point `").and_then(|rest| rest.split('`').next());
+    number.and_then(|number| number.parse().ok()).is_some_and(|number: f64| number >= 2_f64.powi(53))
 }

@@ -104,7 +104,7 @@ impl<'de> Deserialize<'de> for TimeText {
 /// Parses a time in place, without a copy of its text.
 struct TimeVisitor;
 
-const TIME_ADVICE: &str = "write a time from 1970 on with its zone, such as \"2026-12-01T09:30:00Z\"";
+const TIME_ADVICE: &str = "write a time from 1970 to 9999 with its zone, such as \"2026-12-01T09:30:00Z\"";
 
 impl Visitor<'_> for TimeVisitor {
     type Value = TimeText;
@@ -116,6 +116,10 @@ impl Visitor<'_> for TimeVisitor {
     fn visit_str<E: Error>(self, text: &str) -> Result<TimeText, E> {
         let time = OffsetDateTime::parse(text, &Rfc3339).ok();
         let micros = time.and_then(|time| u64::try_from(time.unix_timestamp_nanos().div_euclid(1_000)).ok());
-        micros.map(|micros| TimeText(Time(micros).min(Time::LATEST))).ok_or_else(|| E::custom(TIME_ADVICE))
+        micros
+            .map(Time)
+            .filter(|time| *time <= Time::LATEST)
+            .map(TimeText)
+            .ok_or_else(|| E::custom(TIME_ADVICE))
     }
 }

@@ -42,7 +42,8 @@ impl Mode {
             (true, false) => Ok(Mode::RetainedOnly),
             (false, true) => Ok(Mode::Raw),
             (true, true) => Err(failure::invalid(
-                "a raw read never skips entries: choose another `mode`, or remove `retained_only`",
+                "a raw read never skips entries, so it cannot have `retained_only`: to skip the missing ones, choose another `mode`, \
+                 or start the raw read after them",
             )),
         }
     }

@@ -20,6 +20,8 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use bytes::Bytes;
+use core::fmt;
+use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 const _: () = assert!(LAST_TAG == REDACTED_ENTRIES, "a new field of entries needs a place in their records");
@@ -44,7 +46,7 @@ pub struct EntryRecord<T> {
     #[serde(skip_serializing_if = "Option::is_none")]
     tags: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    headers: Option<BTreeMap<String, String>>,
+    headers: Option<Headers>,
     #[serde(skip_serializing_if = "Option::is_none")]
     grant: Option<Arc<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -53,6 +55,37 @@ pub struct EntryRecord<T> {
     redacted: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     internal: Option<Internal>,
+}
+
+/// JSON allows a name twice in an object, and a plain map would silently keep only its last value.
+#[derive(Debug, Default, Serialize)]
+#[serde(transparent)]
+struct Headers(BTreeMap<String, String>);
+
+impl<'de> Deserialize<'de> for Headers {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Headers, D::Error> {
+        deserializer.deserialize_map(Headers::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Headers {
+    type Value = Headers;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object of strings")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Headers, A::Error> {
+        while let Some((name, value)) = map.next_entry()? {
+            if self.0.contains_key(&name) {
+                return Err(Error::custom(format_args!(
+                    "the header {name:?} is repeated: join its values into one"
+                )));
+            }
+            self.0.insert(name, value);
+        }
+        Ok(self)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -140,6 +173,12 @@ pub enum RecordError {
     /// Its tombstone is malformed.
     #[error("a tombstone has its stream as its only tag, and has no type and no payload")]
     Tombstone,
+    /// It is redacted, but has what an erasure takes.
+    #[error("a redacted entry has no payload and no headers: remove them, or remove `redacted`")]
+    Redacted,
+    /// Its time is the one that stands for a clock that was never read.
+    #[error("no entry can have the time 1970-01-01T00:00:00Z: write a later one, or leave out `time`")]
+    Time,
     /// The name of its grant is malformed.
     #[error("the name of a grant has 1 to {} bytes", limits::GRANT_NAME_BYTES)]
     Grant,
@@ -233,7 +272,7 @@ impl<T: From<Time> + Into<Time>> EntryRecord<T> {
             due_time: entry.due_time().map(T::from),
             event_type: entry.event_type().map(String::from),
             tags: entry.has_tags().then(|| entry.tags().map(String::from).collect()),
-            headers: entry.has_headers().then(|| entry.headers()),
+            headers: entry.has_headers().then(|| Headers(entry.headers())),
             grant: entry.grant.clone(),
             tombstone,
             redacted,
@@ -273,13 +312,16 @@ impl<T: From<Time> + Into<Time>> EntryRecord<T> {
             (None, None) if kind.is_some() => Bytes::new(),
             _ => return Err(RecordError::Payload),
         };
-        let (headers, event_type) = (self.headers.unwrap_or_default(), self.event_type.unwrap_or_default());
+        let (headers, event_type) = (self.headers.unwrap_or_default().0, self.event_type.unwrap_or_default());
         let headers = Vec::from_iter(headers.iter().map(|(name, value)| (name.as_str(), value.as_str())));
         let mut tags = Vec::from_iter(self.tags.iter().flatten().map(String::as_str));
         tags.sort_unstable();
         tags.dedup();
         if self.tombstone.is_some() && (tags.len() != 1 || !event_type.is_empty() || !payload.is_empty()) {
             return Err(RecordError::Tombstone);
+        }
+        if self.redacted && !(payload.is_empty() && headers.is_empty()) {
+            return Err(RecordError::Redacted);
         }
         if self.grant.as_ref().is_some_and(|grant| !(1..=limits::GRANT_NAME_BYTES).contains(&grant.len())) {
             return Err(RecordError::Grant);
@@ -297,7 +339,8 @@ impl<T: From<Time> + Into<Time>> EntryRecord<T> {
         if let Some(internal) = self.internal {
             entry = internal.add_to(entry).checked().map_err(RecordError::Internal)?;
         }
-        Ok(LogEntry { time: self.time.and_then(|time| Time::for_entry(time.into())), entry })
+        let time = self.time.map(|time| Time::for_entry(time.into()).ok_or(RecordError::Time)).transpose()?;
+        Ok(LogEntry { time, entry })
     }
 }
 
@@ -324,6 +367,6 @@ impl Serialize for Entry {
 impl<'de> Deserialize<'de> for Entry {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Entry, D::Error> {
         let logged = EntryRecord::<Time>::deserialize(deserializer)?.into_entry();
-        logged.map(|logged| logged.entry).map_err(serde::de::Error::custom)
+        logged.map(|logged| logged.entry).map_err(Error::custom)
     }
 }
