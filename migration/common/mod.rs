@@ -1,4 +1,4 @@
-//! `export-log`: writes the log on a stopped member's volume in the export format of today's Synod (docs: reference/export-format.md).
+//! `export-log`: writes the log on the volumes of stopped members in the export format of today's Synod (docs: reference/export-format.md).
 //!
 //! The script `build` adds this folder to the program of an old release, together with that release's folder `exporter` as the
 //! module `release`. So the release's own code reads the volume, and replays its slots by its own rules.
@@ -15,9 +15,10 @@ use volume::Volume;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// The data directory of a stopped member. Nothing is written to it.
-    dir: PathBuf,
-    /// An empty directory, to which the volume is copied if its member was killed.
+    /// The data directories of a majority of the voters, which must be stopped. Nothing is written to them.
+    #[arg(required = true)]
+    dirs: Vec<PathBuf>,
+    /// An empty directory, to which a volume is copied if its member was killed.
     #[arg(long, value_name = "DIR")]
     scratch: PathBuf,
 }
@@ -27,7 +28,7 @@ type Warnings = Vec<String>;
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let mut warnings = Warnings::new();
-    let volume = Volume::open(&options.dir, &options.scratch, &mut warnings)?;
+    let volume = Volume::open_newest(&options.dirs, &options.scratch, &mut warnings)?;
     let mut lines = Lines::new(BufWriter::with_capacity(256 << 10, stdout()), volume.state.last_index());
     release::export(volume, &mut lines, &mut warnings)?;
     lines.finish()?;

@@ -1,5 +1,6 @@
 //! Translates the stored entries, including the system entries and those that are deleted or expired but not yet removed.
 
+use super::erased::Appends;
 use super::terms::Terms;
 use crate::export_log::Warnings;
 use crate::export_log::lines::{EntryLine, Lines, format_time};
@@ -26,9 +27,11 @@ pub(super) type Erasures = BTreeSet<(NameDigest, Index)>;
 pub(super) struct Summary {
     pub(super) has_tags: bool,
     pub(super) has_types: bool,
-    /// The last entry whose idempotency key is not kept, and the number of such entries.
+    /// The last entry whose idempotency key is not kept.
     pub(super) last_lost_key: Index,
-    lost_keys: u64,
+    /// The number of such entries, by the cause.
+    outdated_keys: u64,
+    erased_keys: u64,
 }
 
 /// The entries after the history files.
@@ -89,17 +92,27 @@ pub(super) fn write(
         summary: Summary::default(),
         warnings,
     };
+    let mut appends = Appends::new(state);
     let sealed = state.history().manifest.files.iter().flat_map(|file| disks.entries(Source::File(file)));
     for read in sealed.map(|read| read.context(UNREADABLE)).chain(unsealed(volume, &disks)) {
         let (index, logged) = read?;
-        lines.entry(&translator.translate(index, &logged))?;
+        let (line, has_content) = translator.translate(index, &logged);
+        appends.push(line, has_content, lines)?;
     }
+    appends.write_through(u64::MAX, lines)?;
     let Translator { summary, .. } = translator;
-    if summary.lost_keys > 0 {
+    if summary.outdated_keys > 0 {
         warnings.push(format!(
             "the idempotency keys of {} removed or purged entries are not kept, because a log that began with 0.2.0 has only an \
              outdated hash of them. A retry of such an append may be appended again",
-            summary.lost_keys
+            summary.outdated_keys
+        ));
+    }
+    if summary.erased_keys > 0 {
+        warnings.push(format!(
+            "the idempotency keys of {} erased or removed entries are not kept, because they could confirm erased data. A retry of \
+             such an append is appended again, unless it has `minted_at`",
+            summary.erased_keys
         ));
     }
     Ok(summary)
@@ -137,7 +150,8 @@ struct Translator<'a> {
 }
 
 impl Translator<'_> {
-    fn translate(&mut self, index: Index, LogEntry { time, entry }: &LogEntry) -> EntryLine {
+    /// Returns the entry's line, and whether that still has the content that was appended.
+    fn translate(&mut self, index: Index, LogEntry { time, entry }: &LogEntry) -> (EntryLine, bool) {
         self.terms.learn(entry);
         self.summary.has_tags |= entry.tags().next().is_some();
         self.summary.has_types |= entry.event_type().is_some();
@@ -155,24 +169,28 @@ impl Translator<'_> {
         if !entry.former_tags().is_empty() {
             line.internal.insert("former_tags".into(), entry.former_tags().iter().map(hex::encode).collect());
         }
-        self.add_key(&mut line, index, entry);
+        let erasure = self.pending_erasure(index, entry);
+        if let Some(erasure) = erasure {
+            self.remove_erased_data(&mut line, index, entry, erasure);
+        }
         self.add_kind(&mut line, index, entry);
-        line
-    }
-
-    fn add_key(&mut self, line: &mut EntryLine, index: Index, entry: &Entry) {
-        let Some(record) = entry.key_record() else { return };
         let is_hashed =
             matches!(entry.system_kind(), Some(SystemEntryKind::Redacted | SystemEntryKind::KeyOnly));
+        let has_content = erasure.is_none() && !is_hashed;
+        let Some(record) = entry.key_record() else { return (line, has_content) };
         if is_hashed && self.terms.is_rekeyed() {
-            (self.summary.last_lost_key, self.summary.lost_keys) = (index, self.summary.lost_keys + 1);
+            (self.summary.last_lost_key, self.summary.outdated_keys) =
+                (index, self.summary.outdated_keys + 1);
+        } else if !has_content && index < self.state.history().removals.last_erasure {
+            (self.summary.last_lost_key, self.summary.erased_keys) = (index, self.summary.erased_keys + 1);
         } else {
             line.set_key(record.key, record.digest, record.entries);
         }
+        (line, has_content)
     }
 
     fn add_kind(&mut self, line: &mut EntryLine, index: Index, entry: &Entry) {
-        let Some(kind) = entry.system_kind() else { return self.remove_erased_data(line, index, entry) };
+        let Some(kind) = entry.system_kind() else { return };
         match kind {
             SystemEntryKind::Delete => _ = line.others.insert("tombstone".into(), json!("delete")),
             SystemEntryKind::Erase => _ = line.others.insert("tombstone".into(), json!("erase")),
@@ -190,31 +208,24 @@ impl Translator<'_> {
         }
     }
 
-    /// An erased entry keeps its payload on the old volume until the purge, but must not take it to the new log.
-    fn remove_erased_data(&mut self, line: &mut EntryLine, index: Index, entry: &Entry) {
-        if self.erasures.is_empty() {
-            return;
+    /// The first erasure of an entry that still has its payload.
+    fn pending_erasure(&self, index: Index, entry: &Entry) -> Option<Index> {
+        if self.erasures.is_empty() || entry.system_kind().is_some() {
+            return None;
         }
         let streams = entry.tag_bytes().map(name_digest).chain(entry.former_tags().iter().copied());
         let first_after =
             |stream| self.erasures.range((stream, index.next())..=(stream, Index(u64::MAX))).next();
-        let Some(erasure) = streams.filter_map(first_after).map(|(_, erasure)| *erasure).min() else {
-            return;
-        };
+        streams.filter_map(first_after).map(|(_, erasure)| *erasure).min()
+    }
+
+    /// An erased entry keeps its payload on the old volume until the purge, but must not take it to the new log.
+    fn remove_erased_data(&mut self, line: &mut EntryLine, index: Index, entry: &Entry, erasure: Index) {
         (line.text, line.base64) = (Some(String::new()), None);
         line.headers.clear();
-        // The new leader must still append the markers of such an erasure, and looks only for entries that are not yet redacted.
-        if erasure > self.state.history().removals.followed.through {
-            return;
-        }
-        self.mark_redacted(line, index, entry, erasure);
-        if let Some(record) = entry.key_record() {
-            let term = self.terms.hasher().key(record.key);
-            line.set_key(
-                &[&term.0.to_le_bytes()[..], &name_digest(record.key)].concat(),
-                record.digest,
-                record.entries,
-            );
+        // The new leader must still append the markers of a later erasure, and looks only for entries that are not yet redacted.
+        if erasure <= self.state.history().removals.followed.through {
+            self.mark_redacted(line, index, entry, erasure);
         }
     }
 

@@ -4,6 +4,7 @@
 //! meaning, or was added since.
 
 mod entries;
+mod erased;
 mod retention;
 mod terms;
 
@@ -37,11 +38,12 @@ pub(super) fn export(mut volume: Volume, lines: &mut Lines, warnings: &mut Warni
     finish_conversion(&mut volume.state, key)?;
     let state = &volume.state;
     state.check_invariants()?;
+    let erasures = entries::find_erasures(&volume)?;
     let mut kept = BTreeMap::new();
     for (name, listed) in state.checkpoints().by_name() {
-        kept.insert(name, volume.intact_checkpoints(name, listed, warnings)?);
+        let clean = erased::clean_checkpoints(state, &erasures, name, listed, warnings)?;
+        kept.insert(name, volume.intact_checkpoints(name, clean, warnings)?);
     }
-    let erasures = entries::find_erasures(&volume)?;
     let mut queues = queues(state);
     let mut terms = Terms::new(state, key, &mut queues);
 
@@ -93,7 +95,7 @@ fn write_other_parts(state: &SystemState, summary: &Summary, lines: &mut Lines) 
     });
     lines.part("position", position)?;
     lines.part("settings", state.settings())?;
-    lines.part("sessions", state.sessions())?;
+    lines.part("sessions", erased::sessions(state))?;
     lines.part("locks", state.locks())?;
     lines.part("hold_limits", state.hold_limits())?;
     lines.part("spec_record", &state.provenance().record)?;

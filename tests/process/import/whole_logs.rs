@@ -247,15 +247,17 @@ async fn no_fingerprint_confirms_a_state_with_erased_data() {
 
     member.start();
     member.ready().await;
+    // The bank ignores erasures, so only another deposit makes its later states differ from the earlier ones.
+    let bank = start_bank(member, "bank", "v1").await.unwrap();
+    bank.propose(deposit("1")).await.unwrap();
     client_command(member, "stream delete --erase u:7");
-    wait_for_tail(member, 3).await;
-    std::fs::write(old.dir.path().join("state"), 0_u64.to_be_bytes()).unwrap();
-    client_command(member, "checkpoint save --name bank 3 state");
+    admin_command(member, "purge --timeout 60s");
+    drop(bank);
     let file = stop_and_export(member);
     assert!(fingerprints.concat().iter().all(|value| !file.contains(value)), "{file}");
     let new = Imported::start(&file, "").await;
     let bank = start_bank(&new.member, "bank", "v1").await.unwrap();
-    assert_eq!(bank.propose(deposit("1")).await.unwrap(), 1);
+    assert_eq!(bank.propose(deposit("1")).await.unwrap(), 1236);
 }
 
 #[tokio::test(flavor = "multi_thread")]

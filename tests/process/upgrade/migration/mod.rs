@@ -9,6 +9,7 @@ mod answers;
 use super::{file, run};
 use crate::common::{Member, binary, read_all, stderr, until};
 use rustix::process::{Pid, Signal, kill_process};
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use tempfile::TempDir;
@@ -78,6 +79,12 @@ async fn check_migrated(version: &str, recording: &Path, archive: &Path) {
 fn assert_no_erased_data(recording: &Path) {
     let export = std::fs::read_to_string(recording.join("export.jsonl")).unwrap();
     assert!(!export.contains("secret-"), "the export has an erased payload or header");
+    // Each erased entry of a recording has a key, and is in a stream `user:ID` until its purge.
+    for line in
+        export.lines().filter(|line| line.contains(r#""redacted":true"#) || line.contains(r#""user:"#))
+    {
+        assert!(!line.contains(r#""key":"#), "the export has the key of an erased entry: {line}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,7 +131,9 @@ fn old_volumes_and_archives_are_refused_and_unchanged() {
             &["restore", "--from=archive", "--to=restored"],
             &["export", "--format=log", "--archive=archive"],
         ] {
-            assert_refused(&binary().arg("admin").args(tool).current_dir(dir.path()).output().unwrap());
+            let refused = binary().arg("admin").args(tool).current_dir(dir.path()).output().unwrap();
+            assert_refused(&refused);
+            assert!(stderr(&refused).find("migration/migrate") < stderr(&refused).find("another location"));
         }
         assert_eq!(checksums(&dir.path().join("archive")), before, "{version}");
     }
@@ -137,7 +146,9 @@ fn wrong_arguments_fail_before_any_build() {
     for (arguments, cause) in [
         ("", "name the version"),
         ("0.4.0 --volume stopped --to new", "needs no migration"),
-        ("0.3.0 --to new", "name the source"),
+        ("0.3.1 --volume stopped --to new", "must be 0.1.0, 0.2.0 or 0.3.0, not 0.3.1\n"),
+        ("0.3 --to new", "name the source"),
+        ("0.3.0 --volume stopped --volume killed --to killed/new", "inside the source"),
         ("0.3.0 --volume stopped --archive archive --to new", "only one of"),
         ("0.3.0 --volume=stopped", "name the destination"),
         ("0.3.0 --volume stopped --to", "--to needs a value"),
@@ -151,6 +162,32 @@ fn wrong_arguments_fail_before_any_build() {
         assert!(!output.status.success() && stderr(&output).contains(cause), "{arguments}: {output:?}");
     }
     assert_eq!(checksums(dir.path()), before);
+}
+
+/// Names a wrong version for these sources of each release, and expects to learn the right one.
+fn assert_names_the_version(sources: &[&str], recent_source: &str) {
+    let refuse = |dir: &Path, wrong: &str, source: &str, advice: &str| {
+        let before = checksums(dir);
+        let output = migrate(dir, &[wrong, source, "--to=new"]);
+        assert!(!output.status.success() && stderr(&output).contains(advice), "{wrong} {source}: {output:?}");
+        assert_eq!(checksums(dir), before, "{wrong} {source}");
+    };
+    for (version, wrong, advice) in [
+        ("0.1.0", "0.2.0", "version 0.1.0 has written"),
+        ("0.1.0", "0.3.0", "version 0.1.0 has written"),
+        ("0.2.0", "0.1.0", "version 0.2.0 or 0.3.0 has written"),
+        ("0.3.0", "0.1.0", "version 0.2.0 or 0.3.0 has written"),
+    ] {
+        let dir = unpack(&recording(version));
+        sources.iter().for_each(|source| refuse(dir.path(), wrong, source, advice));
+    }
+    let dir = unpack(&file("recordings/0.4.0"));
+    VERSIONS.iter().for_each(|wrong| refuse(dir.path(), wrong, recent_source, "needs no migration"));
+}
+
+#[test]
+fn the_version_of_a_volume_is_named_before_any_build() {
+    assert_names_the_version(&["--volume=stopped", "--volume=killed"], "--volume=dev-0");
 }
 
 /// Stores every feature with the old program, and migrates a stopped volume, a killed member's volume and the archive. Each
@@ -186,6 +223,7 @@ async fn migrate_each_source(version: &str, notices: &[&str]) {
 const STREAMS_STAY: &str =
     "warning: the default retention of the old log also removed the entries of streams";
 const GAPS_UNKNOWN: &str = "warning: the old log has not recorded which types and streams";
+const ERASED_KEYS: &str = "erased or removed entries are not kept";
 const COPIES_UNKNOWN: &str = "warning: the new log does not know the volumes";
 
 #[tokio::test(flavor = "multi_thread")]
@@ -203,7 +241,15 @@ async fn a_log_of_0_1_0_migrates_whole() {
 async fn a_log_of_0_2_0_migrates_whole() {
     migrate_each_source(
         "0.2.0",
-        &[STREAMS_STAY, GAPS_UNKNOWN, COPIES_UNKNOWN, "HIDES AT MOST", "outdated hash"],
+        &[
+            STREAMS_STAY,
+            GAPS_UNKNOWN,
+            COPIES_UNKNOWN,
+            ERASED_KEYS,
+            "warning: deletions await",
+            "warning: loads will",
+            "outdated hash",
+        ],
     )
     .await;
 }
@@ -211,22 +257,20 @@ async fn a_log_of_0_2_0_migrates_whole() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: migration"]
 async fn a_log_of_0_3_0_migrates_whole() {
-    migrate_each_source("0.3.0", &[STREAMS_STAY, GAPS_UNKNOWN, COPIES_UNKNOWN]).await;
+    migrate_each_source("0.3.0", &[STREAMS_STAY, GAPS_UNKNOWN, COPIES_UNKNOWN, ERASED_KEYS]).await;
 }
 
 #[test]
 #[ignore = "suite: migration"]
-fn the_wrong_version_leaves_nothing() {
-    for version in VERSIONS {
+fn the_old_programs_name_the_version_that_the_files_do_not_show() {
+    assert_names_the_version(&["--archive=archive"], "--archive=archive");
+    for (version, wrong) in [("0.2.0", "0.3.0"), ("0.3.0", "0.2.0")] {
         let dir = unpack(&recording(version));
         let before = checksums(dir.path());
-        let wrong = if version == "0.3.0" { "0.1.0" } else { "0.3.0" };
         for source in ["--volume=stopped", "--volume=killed"] {
-            let output = migrate(dir.path(), &[wrong, source, "--to=new"]);
-            assert!(
-                !output.status.success() && stderr(&output).contains("nothing was migrated"),
-                "{version}: {output:?}"
-            );
+            let message = stderr(&migrate(dir.path(), &[wrong, source, "--to=new"]));
+            let advice = format!("version {version} has written this volume");
+            assert!(message.contains(&advice) && message.contains("nothing was migrated"), "{message}");
         }
         assert_eq!(checksums(dir.path()), before, "{version}");
     }
@@ -267,8 +311,8 @@ impl Drop for OldCluster<'_> {
 }
 
 /// Migrates the source, and returns the command's messages and the payloads of the new log.
-async fn migrate_and_read(dir: &Path, version: &str, source: &str) -> (String, Vec<String>) {
-    let output = migrate(dir, &[version, source, "--to=new"]);
+async fn migrate_and_read(dir: &Path, version: &str, sources: &[&str]) -> (String, Vec<String>) {
+    let output = migrate(dir, &[&[version, "--to=new"], sources].concat());
     assert!(output.status.success(), "{version}: {}", stderr(&output));
     let member = restore(dir, &dir.join("new")).await;
     (stderr(&output), read_all(&member.client()).await)
@@ -276,15 +320,73 @@ async fn migrate_and_read(dir: &Path, version: &str, source: &str) -> (String, V
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: migration"]
-async fn a_log_of_three_voters_migrates_only_once_it_has_stopped() {
+async fn a_log_of_three_voters_migrates_only_from_a_stopped_majority() {
     for version in VERSIONS {
         let dir = tempfile::tempdir().unwrap();
         let cluster = OldCluster::start(version, dir.path(), &[]);
-        cluster.run("append one two");
+        cluster.run("append one");
         let early = migrate(dir.path(), &[version, "--volume=dev/dev-0", "--to=new"]);
         assert!(!early.status.success() && stderr(&early).contains("in use"), "{early:?}");
+        cluster.run("dev kill 2 --dir dev");
+        cluster.run("append two");
         drop(cluster);
-        assert_eq!(migrate_and_read(dir.path(), version, "--volume=dev/dev-0").await.1, ["one", "two"]);
+
+        let behind = "--volume=dev/dev-2";
+        let alone = migrate(dir.path(), &[version, behind, "--to=new"]);
+        assert!(!alone.status.success() && stderr(&alone).contains("volumes of 2 voters"), "{alone:?}");
+        let (messages, payloads) =
+            migrate_and_read(dir.path(), version, &[behind, "--volume=dev/dev-0", "--volume=dev/dev-1"])
+                .await;
+        assert_eq!(payloads, ["one", "two"]);
+        assert!(!stderr(&alone).contains("previews") && !messages.contains("previews"), "{messages}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: migration"]
+async fn nothing_in_a_migrated_log_confirms_an_erased_entry() {
+    for version in ["0.2.0", "0.3.0"] {
+        let dir = tempfile::tempdir().unwrap();
+        let export = |file: &str| migrate(dir.path(), &[version, "--volume=dev/dev-0", "--to-file", file]);
+        let read = |file: &str| std::fs::read_to_string(dir.path().join(file)).unwrap();
+        std::fs::write(dir.path().join("secret"), "1234").unwrap();
+        std::fs::write(dir.path().join("clean"), "clean").unwrap();
+        let cluster = OldCluster::start(version, dir.path(), &["--replicas=1"]);
+        cluster.run("append --stream u:7 --key pin7 1234");
+        let socket = dir.path().join("dev/dev-0.sock");
+        run(Command::new("curl")
+            .args(["--silent", "--fail", "http://synod/v1/entries", "--unix-socket"])
+            .arg(&socket)
+            .args(["--header", "Idempotency-Key: mixed", "--header", "Content-Type: application/json"])
+            .args(["--data", r#"{"entries": [{"text": "public"}, {"text": "4321", "tags": ["u:7"]}]}"#]));
+        // A client that is killed leaves its session open, with the outcome of its last append.
+        let mut writer = Command::new(&cluster.program);
+        writer.args(["append", "--tag", "u:7"]).env("SYNOD_SOCKET", &socket);
+        let mut writer = writer.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
+        writer.stdin.as_ref().unwrap().write_all(b"in a session\n").unwrap();
+        until("the session has appended", || async {
+            let entries = cluster.run("read 1");
+            if entries.contains("in a session") { Ok(()) } else { Err(entries) }
+        })
+        .await;
+        writer.kill().and_then(|()| writer.wait()).unwrap();
+        cluster.run("checkpoint save --name app 4 secret");
+        drop(cluster);
+        assert!(export("before").status.success());
+        let before = read("before");
+        let digests = Vec::from_iter(before.split(r#""digest":""#).skip(1).map(|rest| &rest[..32]));
+        assert!(before.contains(r#""commands":[{"#) && digests.len() >= 4, "{before}");
+
+        OldCluster::start(version, dir.path(), &["--replicas=1"]).run("stream delete --erase u:7");
+        let refused = export("after");
+        assert!(stderr(&refused).contains(r#"the newest checkpoint of "app""#), "{refused:?}");
+        OldCluster::start(version, dir.path(), &["--replicas=1"]).run("checkpoint save --name app 5 clean");
+        let output = export("after");
+        assert!(stderr(&output).contains("at index 4 may have erased data"), "{output:?}");
+        let after = read("after");
+        assert!(digests.iter().all(|digest| !after.contains(digest)), "{after}");
+        assert_eq!(after.matches(r#""key":"#).count(), 1, "only the key `mixed`: {after}");
+        run(binary().args(["admin", "import", "after", "--to=new"]).current_dir(dir.path()));
     }
 }
 
@@ -310,7 +412,10 @@ async fn a_tiered_log_migrates_from_its_archive() {
         drop(cluster);
         let refused = migrate(dir.path(), &[version, "--volume=dev/dev-0", "--to=new"]);
         assert!(!refused.status.success() && stderr(&refused).contains("with --archive"), "{refused:?}");
-        assert_eq!(migrate_and_read(dir.path(), version, "--archive=archive").await.1, [&evicted, "local"]);
+        assert_eq!(
+            migrate_and_read(dir.path(), version, &["--archive=archive"]).await.1,
+            [&evicted, "local"]
+        );
     }
 }
 
