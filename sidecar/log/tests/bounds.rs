@@ -379,10 +379,10 @@ fn full_tables_accept_rows_after_a_removal() {
     let register =
         |n: usize| Operation::Consumer(ConsumerOperation::Set { name: n.to_string(), index: Index(0) });
     (0..=limits::CONSUMERS).for_each(|n| run(state, register(n)));
-    assert_eq!(state.consumers().positions.len(), limits::CONSUMERS);
+    assert_eq!(state.consumers().positions().len(), limits::CONSUMERS);
     run(state, Operation::Consumer(ConsumerOperation::Remove { name: "0".into() }));
     run(state, register(limits::CONSUMERS));
-    assert!(state.consumers().positions.contains_key(&limits::CONSUMERS.to_string()));
+    assert!(state.consumers().positions().contains_key(&limits::CONSUMERS.to_string()));
 
     let add = |n: u64| Change::AddLearner { member: MemberId(n), name: "learner".into() };
     (4..=40).for_each(|n| change(state, add(n)));

@@ -111,6 +111,29 @@ fn only_the_state_machine_names_the_whole_state() {
     assert!(naming.is_empty(), "{naming:?} name SystemState: take the values that are needed as arguments");
 }
 
+/// The lines between the braces of a struct, if the source defines it.
+fn fields_of<'a>(source: &'a str, name: &str) -> Option<&'a str> {
+    let (_, rest) = source.split_once(&format!("struct {name} {{\n"))?;
+    Some(rest.split_once("\n}")?.0)
+}
+
+#[test]
+fn the_state_of_each_feature_is_private() {
+    let read = |file: &PathBuf| fs::read_to_string(file).expect("a source is text");
+    let sources = workspace().join(SOURCES);
+    let whole = read(&sources.join("state_machine/mod.rs"));
+    let parts = fields_of(&whole, "SystemState").expect("the state is defined here");
+    let features = String::from_iter(files(&sources.join("features")).iter().map(read));
+    let mut checked = 0;
+    for part in parts.lines().filter_map(|line| line.split_once(": ")?.1.strip_suffix(',')) {
+        let Some(fields) = fields_of(&features, part) else { continue };
+        let is_open = |line: &&str| line.starts_with("    pub ") || line.starts_with("    pub(crate) ");
+        assert_eq!(fields.lines().find(is_open), None, "{part} has a field that other features can write");
+        checked += 1;
+    }
+    assert!(checked >= 10, "only {checked} features were found");
+}
+
 #[test]
 fn forbidden_import_is_found() {
     let layers = [

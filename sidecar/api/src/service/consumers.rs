@@ -30,7 +30,7 @@ impl Service {
             } else {
                 history.manifest.min_reader_position()
             };
-            state.consumers().positions.get(&name).map_or(first, |position| first.min(*position))
+            state.consumers().positions().get(&name).map_or(first, |position| first.min(*position))
         });
         Ok(position.await?.unwrap_or_default())
     }

@@ -66,7 +66,7 @@ fn version_from_proto(version: &wire::QueryVersion) -> Result<QueryVersion> {
 
 /// What the log has, whether or not it is declared.
 fn inventory(state: &SystemState) -> JobDeclarationResults {
-    let SpecRecord { version, data } = state.provenance().record.clone();
+    let SpecRecord { version, data } = state.provenance().record().clone();
     let queues = state.queues().all().iter().map(|(name, queue)| {
         (
             name.clone(),
@@ -100,7 +100,7 @@ impl Service {
         let (handle, record) = (self.shared.handle(), SpecRecord { version, data });
         let operation = Operation::Provenance(ProvenanceOperation::PutRecord(record.clone()));
         handle.propose_and_wait(operation, Some(context.deadline)).await?;
-        if handle.inspect(move |state| state.provenance().record == record).await? != Some(true) {
+        if handle.inspect(move |state| *state.provenance().record() == record).await? != Some(true) {
             return Err(failure::invalid("another request has replaced the record: read it again"));
         }
         Ok(())

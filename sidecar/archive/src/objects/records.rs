@@ -185,7 +185,7 @@ pub struct Heartbeat {
 
 impl Heartbeat {
     pub(crate) fn new(time: Time, view: &LogView) -> Heartbeat {
-        let (members, dismissed) = (view.members.clone(), view.demotions.dismissed.clone());
+        let (members, dismissed) = (view.members.clone(), view.demotions.dismissed().to_vec());
         Heartbeat { time, end: view.end.prefix(), members, dismissed }
     }
 

@@ -88,7 +88,7 @@ impl<S: Sink> Restore<S> {
         // Before the recoveries, so that these tombstones do not pass for erasures of a new generation.
         values.extend(self.erasures.values(source)?);
         // After a switchover the new log has every entry of its source, and records that it continues that log.
-        if let Some(demotion) = source.demotions().current
+        if let Some(demotion) = source.demotions().current()
             && demotion.phase == DemotionPhase::Committed
             && Some(demotion.successor) == self.new_cluster
         {

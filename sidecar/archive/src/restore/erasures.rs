@@ -136,7 +136,7 @@ impl ErasureSearch<'_> {
 
     /// Whether the source has handed over to the new log, which has all of its entries.
     fn is_lossless_switchover(&self) -> bool {
-        let Some(demotion) = self.restored.demotions().current else { return false };
+        let Some(demotion) = self.restored.demotions().current() else { return false };
         demotion.phase == DemotionPhase::Committed
             && demotion.successor == self.new_cluster
             && self.lost_history.is_empty()

@@ -243,7 +243,7 @@ impl<S: Sink> Takeover<S> {
     }
 
     fn demotion(&self) -> Option<Demotion> {
-        self.restore.state()?.demotions().current
+        self.restore.state()?.demotions().current()
     }
 
     /// Whether the source has archived slots or markers since the last poll. A standby asks this between its polls, because it

@@ -27,11 +27,11 @@ impl Uploader {
         view: &'a LogView,
     ) -> impl Iterator<Item = (&'a ClusterId, &'a Result<TakeoverMarker>)> {
         let is_demoted =
-            view.demotions.current.is_some_and(|demotion| demotion.phase != DemotionPhase::Prepared);
+            view.demotions.current().is_some_and(|demotion| demotion.phase != DemotionPhase::Prepared);
         self.listing
             .markers
             .iter()
-            .filter(move |(id, _)| !is_demoted && !view.demotions.dismissed.contains(id))
+            .filter(move |(id, _)| !is_demoted && !view.demotions.dismissed().contains(id))
     }
 
     /// Whether the archive seems to have one branch, which continues beyond `view`.
@@ -121,7 +121,7 @@ impl Uploader {
             let is_previous_generation = listing.catalog.recoveries() == view.recoveries.checked_sub(1);
             if !is_previous_generation
                 || listing.markers.is_empty()
-                || view.demotions.dismissed.contains(parent)
+                || view.demotions.dismissed().contains(parent)
             {
                 continue;
             }
@@ -149,7 +149,7 @@ impl Uploader {
         for (former, listing) in &directory.archives {
             if *former == cluster
                 || listing.markers.contains_key(&cluster)
-                || view.demotions.dismissed.contains(former)
+                || view.demotions.dismissed().contains(former)
             {
                 continue;
             }

@@ -54,6 +54,7 @@ impl Operation {
                 Ok(Reply::Done)
             }
             Operation::Granted(share, operation) => {
+                // Sessions, locks and schedules hold no entries, so they cannot begin a hold.
                 if !matches!(*operation, Operation::Session(_) | Operation::Lock(_) | Operation::Schedule(_))
                 {
                     state.change_life_cycle(|life_cycle, log, holds, _| {
@@ -103,6 +104,6 @@ impl SystemState {
         if was_demoted && !self.is_demoted() && operation != DemotionOperation::Reset {
             self.queues.renew_leases(self.log_time);
         }
-        Ok(Reply::Demotion { current: self.demotions.current, last_index: self.last_index })
+        Ok(Reply::Demotion { current: self.demotions.current(), last_index: self.last_index })
     }
 }

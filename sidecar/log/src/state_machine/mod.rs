@@ -22,6 +22,9 @@
 //!    [`Part`](export::Part) of an export;
 //! 2. a variant of [`Operation`] in `command`, and its arm in `dispatch`;
 //! 3. the conversions of its replies in `outcome`, and of its errors in `errors`.
+//!
+//! The compiler finds most of those. It does not find these, because they have a default: the operation's format level, its size and
+//! `may_add_records` in `command`; what a grant holds and releases in `grants`; and the answers without a slot in `dry_run`.
 
 pub(crate) mod appends;
 pub(crate) mod batch;
@@ -268,7 +271,7 @@ impl SystemState {
     }
 
     pub(crate) fn check_writable(&self) -> Result<(), ApplyError> {
-        self.demotions.current.map_or(Ok(()), |demotion| Err(ApplyError::Demoted(demotion)))
+        self.demotions.current().map_or(Ok(()), |demotion| Err(ApplyError::Demoted(demotion)))
     }
 
     fn apply_batch(

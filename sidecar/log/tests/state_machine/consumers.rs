@@ -25,7 +25,7 @@ fn inactive_consumer_expires() {
     };
     let pass = |state: &mut SystemState, seconds| {
         apply(state, Duration::from_secs(seconds), append(Identity::None, None, "later")).0.unwrap();
-        state.consumers().positions.contains_key("reader")
+        state.consumers().positions().contains_key("reader")
     };
     assert_eq!(command(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
     assert!(pass(&mut state, 59));
@@ -81,7 +81,7 @@ fn seek_moves_a_consumer_within_the_log() {
     .unwrap();
     for index in [0, 3, 1] {
         assert_eq!(command(&mut state, seek(index)).0, Ok(Reply::ConsumerSet(Index(index))));
-        assert_eq!(state.consumers().positions["reader"], Index(index));
+        assert_eq!(state.consumers().positions()["reader"], Index(index));
     }
     assert_eq!(command(&mut state, seek(4)).0, Err(ApplyError::BeyondTail { tail: Index(3) }));
     let slot = state.applied().next();
@@ -94,5 +94,5 @@ fn seek_moves_a_consumer_within_the_log() {
     state.apply(Slot(slot.0 + 1), &Value::SnapshotPoint.encode()).unwrap();
     state.apply(Slot(slot.0 + 2), &Value::Trim { through: Slot(slot.0 + 1) }.encode()).unwrap();
     assert_eq!(command(&mut state, seek(2)).0, Err(ApplyError::Compacted { first: Index(4) }));
-    assert_eq!(state.consumers().positions["reader"], Index(3));
+    assert_eq!(state.consumers().positions()["reader"], Index(3));
 }

@@ -63,7 +63,7 @@ fn each_operation_in_each_phase_is_idempotent() {
             let once = state.demotions().clone();
             assert_eq!((change(&mut state, operation), state.demotions()), (expected, &once));
             let appended = command(&mut state, append(Identity::None, None, "x")).0;
-            assert_eq!(appended.err(), once.current.map(ApplyError::Demoted));
+            assert_eq!(appended.err(), once.current().map(ApplyError::Demoted));
         }
     }
 }
@@ -157,7 +157,7 @@ fn sessions_consumers_and_leases_outlast_a_demotion() {
     apply(&mut state, Duration::from_hours(1_000), Operation::Demotion(Abort(A))).0.unwrap();
 
     assert_eq!((attempts(&state), state.queues().next_due()), (vec![0], Some(state.log_time() + lease)));
-    assert!(state.consumers().positions.contains_key("reader"));
+    assert!(state.consumers().positions().contains_key("reader"));
     assert_eq!(command(&mut state, append(session_identity(session, 1), None, "x")).0, appended_at(2, false));
     assert_eq!(
         act(&mut state, "jobs", QueueAction::Settle(receipts, Settlement::Ack)),

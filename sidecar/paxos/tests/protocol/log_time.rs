@@ -138,7 +138,7 @@ fn a_consumer_expires_within_its_bound() {
             }),
         )
     };
-    check(|_| {}, register, |state| !state.consumers().positions.is_empty(), TIME_STEP);
+    check(|_| {}, register, |state| !state.consumers().positions().is_empty(), TIME_STEP);
 }
 
 #[test]

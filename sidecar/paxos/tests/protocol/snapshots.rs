@@ -79,7 +79,7 @@ fn consumer_blocks_a_trim() {
     // A trim past the consumer has no effect, even if a leader proposes it.
     let system = lab.member(1).node.system().unwrap().clone();
     let mut state = system.clone();
-    state.tamper().consumers.positions.insert("slow".into(), Index(0));
+    state.tamper().consumers.tamper().0.insert("slow".into(), Index(0));
     let through = state.trimming().points.last().map(|point| point.slot).unwrap();
     let slot = state.applied().next();
     state.apply(slot, &Value::Trim { through }.encode()).unwrap();
@@ -153,7 +153,7 @@ fn removed_consumer_cannot_be_advanced() {
     let late = command(93, Operation::Consumer(ConsumerOperation::Advance { name: name(), index: Index(3) }));
     let unknown = synod_log::state_machine::ApplyError::NoSuchConsumer { name: name() };
     assert_eq!(late, Some(Err(Rejection::State(unknown))));
-    assert!(lab.member(1).node.system().unwrap().consumers().positions.is_empty());
+    assert!(lab.member(1).node.system().unwrap().consumers().positions().is_empty());
 }
 
 /// "The application may save a checkpoint ... for an index it has applied; above that it is refused". The log

@@ -93,7 +93,7 @@ fn consumer_expires_in_an_idle_log() {
     lab.settle();
     let stands = |lab: &mut Lab, n: u64| {
         let system = lab.member(n).node.system().expect("it belongs to a cluster");
-        system.consumers().positions.contains_key("reader")
+        system.consumers().positions().contains_key("reader")
     };
     lab.run_for(expiry - Duration::from_millis(200));
     assert!(stands(&mut lab, 1));
@@ -129,6 +129,6 @@ fn a_consumer_outlives_an_outage() {
     assert!(lab.status(1).chosen_through > slot, "the log continues");
     for n in 1..=3 {
         let system = lab.member(n).node.system().expect("it belongs to a cluster");
-        assert!(system.consumers().positions.contains_key("reader"), "member {n}");
+        assert!(system.consumers().positions().contains_key("reader"), "member {n}");
     }
 }

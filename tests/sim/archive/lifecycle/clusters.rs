@@ -41,7 +41,7 @@ impl Cluster {
 
     fn serve(&mut self, random: &mut Random) {
         let (log, hold) = (&mut self.log, self.hold);
-        if log.last().demotions().current.is_none() && random.chance(self.load) {
+        if log.last().demotions().current().is_none() && random.chance(self.load) {
             match random.below(3) {
                 // A slot without entries, as workers take them.
                 0 => log.batch(vec![Operation::Checkpoint(synod_log::value::CheckpointOperation::Delete {
@@ -142,10 +142,12 @@ impl World<'_> {
         }
         cluster.last_heartbeat = Some(round);
         let conflict = cluster.uploader.as_ref().unwrap().conflict(&view);
-        let is_replaced =
-            self.replaced.iter().any(|(source, by)| *source == id && !view.demotions.dismissed.contains(by));
+        let is_replaced = self
+            .replaced
+            .iter()
+            .any(|(source, by)| *source == id && !view.demotions.dismissed().contains(by));
         assert!(
-            !is_replaced || conflict.is_some() || view.demotions.current.is_some(),
+            !is_replaced || conflict.is_some() || view.demotions.current().is_some(),
             "{id} is replaced, and silent"
         );
         assert!(!is_stopped || self.doomed.contains(&id), "a drill has stopped {id}");
@@ -185,7 +187,7 @@ impl World<'_> {
         let standby =
             self.restorers.iter().map(|restorer| restorer.order).find(|order| order.mode == Mode::Standby);
         let cluster = &mut self.clusters[at];
-        match (cluster.log.last().demotions().current, standby) {
+        match (cluster.log.last().demotions().current(), standby) {
             (None, Some(standby)) => cluster.demote(DemotionOperation::Prepare(standby.new_cluster)),
             (Some(demotion), _) if demotion.phase == DemotionPhase::Prepared && self.random.chance(300) => {
                 cluster.demote(DemotionOperation::Abort(demotion.successor));
@@ -201,7 +203,7 @@ impl World<'_> {
     }
 
     pub(super) fn resume(&mut self, at: usize) {
-        if let Some(demotion) = self.clusters[at].log.last().demotions().current {
+        if let Some(demotion) = self.clusters[at].log.last().demotions().current() {
             self.clusters[at].demote(DemotionOperation::Resume(demotion.successor));
         }
     }

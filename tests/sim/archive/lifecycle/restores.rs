@@ -150,13 +150,13 @@ impl World<'_> {
             .expect("no log had this state at the target");
         sink.check(origin, &completion);
         let log = origin.restored(&sink, order.new_cluster);
-        assert_eq!(log.last().demotions().current, None, "the restored log is not writable");
+        assert_eq!(log.last().demotions().current(), None, "the restored log is not writable");
 
         // A user who has resumed a log has given up its successor at the other site.
         let is_dismissed = |id: ClusterId| {
             let mut here = self.clusters.iter().filter(|cluster| cluster.site == from);
             here.clone().all(|own| own.id() != id)
-                && here.any(|own| own.log.last().demotions().dismissed.contains(&id))
+                && here.any(|own| own.log.last().demotions().dismissed().contains(&id))
         };
         let is_owed = |promise: &&Promise| {
             promise.site == from

@@ -53,7 +53,7 @@ impl Exemption {
                 | Seek { index, .. }
                 | Lease { index, .. }),
             ) => {
-                let position = *state.consumers().positions.get(change.name())?;
+                let position = *state.consumers().positions().get(change.name())?;
                 if matches!(change, Seek { .. }) && *index < position {
                     return None;
                 }

@@ -178,8 +178,10 @@ async fn find_consumer(handle: &Handle, request: &SubscribeRequest) -> Result<Op
     let own = name.clone();
     let read = handle.inspect(move |state| {
         let all = state.consumers();
-        let consumer =
-            Consumer { position: *all.positions.get(&own)?, registered_at: *all.registered_at.get(&own)? };
+        let consumer = Consumer {
+            position: *all.positions().get(&own)?,
+            registered_at: *all.registered_at().get(&own)?,
+        };
         Some((consumer, all.check_intact(&own).map_err(synod_log::ApplyError::from)))
     });
     let (consumer, intact) = read.await?.flatten().ok_or_else(|| failure::unknown_consumer(name))?;

@@ -42,7 +42,7 @@ struct Lease {
 pub struct Consumers {
     /// The last index that each has processed, by name.
     #[n(0)]
-    pub positions: BTreeMap<String, Index>,
+    positions: BTreeMap<String, Index>,
     /// The leases of those that expire.
     #[n(1)]
     leases: BTreeMap<String, Lease>,
@@ -55,10 +55,26 @@ pub struct Consumers {
     /// The last index of the log at each one's registration. Later plain deletions hide nothing from it. A seek raises this over the
     /// deletions that are purged, and so accepts their loss.
     #[n(4)]
-    pub registered_at: BTreeMap<String, Index>,
+    registered_at: BTreeMap<String, Index>,
 }
 
 impl Consumers {
+    /// The last index that each consumer has processed, by name.
+    pub fn positions(&self) -> &BTreeMap<String, Index> {
+        &self.positions
+    }
+
+    /// For each consumer, the index up to which deletions hide nothing from it.
+    pub fn registered_at(&self) -> &BTreeMap<String, Index> {
+        &self.registered_at
+    }
+
+    /// The two maps above, for tests that damage a state.
+    #[doc(hidden)]
+    pub fn tamper(&mut self) -> (&mut BTreeMap<String, Index>, &mut BTreeMap<String, Index>) {
+        (&mut self.positions, &mut self.registered_at)
+    }
+
     /// The name and the expiry of each consumer that has one.
     pub fn expiries(&self) -> impl Iterator<Item = (&String, Duration)> {
         self.leases.iter().map(|(name, lease)| (name, lease.expiry))

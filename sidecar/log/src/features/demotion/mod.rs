@@ -119,13 +119,23 @@ pub enum DemotionOperation {
 pub struct Demotions {
     /// `None` if the log accepts writes.
     #[n(0)]
-    pub current: Option<Demotion>,
+    current: Option<Demotion>,
     /// Successors that cannot force a demotion: the newest [`limits::DISMISSED_SUCCESSORS`], oldest first.
     #[n(1)]
-    pub dismissed: Vec<ClusterId>,
+    dismissed: Vec<ClusterId>,
 }
 
 impl Demotions {
+    /// The demotion in force; `None` if the log accepts writes.
+    pub fn current(&self) -> Option<Demotion> {
+        self.current
+    }
+
+    /// The successors that cannot force a demotion, oldest first.
+    pub fn dismissed(&self) -> &[ClusterId] {
+        &self.dismissed
+    }
+
     pub(crate) fn apply(
         &mut self,
         operation: DemotionOperation,

@@ -56,6 +56,7 @@ impl Locks {
         Ok(self.reply(name, matches!(change, Change::Remove { position: 0 })))
     }
 
+    /// The outcome of an operation that would change nothing, and so needs no slot; `None` if it would change a lock.
     pub(crate) fn no_op_outcome(
         &self,
         operation: &LockOperation,
@@ -174,6 +175,7 @@ impl Locks {
         }
     }
 
+    /// Removes the holders and waiters of a grant that is released.
     pub(crate) fn remove_owner(&mut self, owner: &Owner) {
         self.update_all(|locks, name, lock| {
             locks.remove(name, lock, |_, contender| contender.owner == *owner)

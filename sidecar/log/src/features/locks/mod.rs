@@ -141,6 +141,7 @@ impl Locks {
         &self.changes
     }
 
+    /// Derives the expiries and the counts. It adds to them, so it runs once, after decoding.
     pub(crate) fn rebuild_indexes(&mut self) {
         for (name, lock) in &self.by_name {
             self.expiries.extend(lock.next_expiry().map(|expiry| (expiry, name.clone())));
@@ -180,10 +181,12 @@ impl Locks {
         self.expiries.first().map(|(time, _)| *time)
     }
 
+    /// The number of holders and waiters of each grant, for its quota.
     pub(crate) fn records_by_owner(&self) -> &BTreeMap<Owner, usize> {
         &self.records
     }
 
+    /// Whether the holder of the lock has this token.
     pub(crate) fn is_current(&self, LockToken { name, token }: &LockToken) -> bool {
         inject!(OldLockTokenPasses, return self.token(name).is_some());
         self.token(name) == Some(*token)

@@ -99,13 +99,28 @@ impl ProvenanceOperation {
 pub struct Provenance {
     /// The operator's record; empty outside Kubernetes.
     #[n(0)]
-    pub record: SpecRecord,
+    record: SpecRecord,
     /// The switchovers that have led to this log.
     #[n(1)]
-    pub succession: Succession,
+    succession: Succession,
 }
 
 impl Provenance {
+    /// The provenance of an imported log, which no switchover has led to.
+    pub(crate) fn imported(record: SpecRecord) -> Provenance {
+        Provenance { record, succession: Succession::default() }
+    }
+
+    /// The operator's record; empty outside Kubernetes.
+    pub fn record(&self) -> &SpecRecord {
+        &self.record
+    }
+
+    /// The switchovers that have led to this log.
+    pub fn succession(&self) -> &Succession {
+        &self.succession
+    }
+
     pub(crate) fn apply(&mut self, operation: ProvenanceOperation) {
         match operation {
             ProvenanceOperation::PutRecord(record) => {

@@ -2,7 +2,8 @@
 //!
 //! Consumers, checkpoints, queues and idempotency keys *hold* the entries that they still need, even after these have expired. The life
 //! cycle sees them only through [`Holds`]. A new kind of hold is a method of that trait, which counts in `trim_limit` to stop trims,
-//! and in `reader_hold` to stop tasks.
+//! and in `reader_hold` to stop tasks. If a grant can own the hold, it belongs in `positions`, so that the grant's limit applies. Its
+//! operation must then reach `restart_hold_behind_others`, and its feature must handle `ReadersOverrun`, as consumers do.
 //!
 //! | file | content |
 //! |---|---|

@@ -5,6 +5,7 @@
 
 use super::parts::{AgeRecords, Content, DeletionRecords, Part, Position, TimerRecords, Watermarks};
 use crate::features::membership::Genesis;
+use crate::features::provenance::Provenance;
 use crate::features::timers::DueClock;
 use crate::life_cycle::history::HistoryFile;
 use crate::life_cycle::{LifeCycle, LifeCycleParts};
@@ -126,7 +127,7 @@ impl Assembly {
             Content::Checkpoints(checkpoints) => state.checkpoints = checkpoints,
             Content::Machines(machines) => state.machines = machines,
             Content::HoldLimits(limits) => life_cycle.hold_limits = limits,
-            Content::SpecRecord(record) => state.provenance.record = record,
+            Content::SpecRecord(record) => state.provenance = Provenance::imported(record),
         }
         Ok(())
     }

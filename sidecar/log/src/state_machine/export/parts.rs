@@ -6,7 +6,7 @@ use crate::features::consumers::Consumers;
 use crate::features::keys::IndexedKeys;
 use crate::features::locks::Locks;
 use crate::features::machines::Machines;
-use crate::features::provenance::{Provenance, SpecRecord};
+use crate::features::provenance::SpecRecord;
 use crate::features::queues::Queues;
 use crate::features::schedules::Schedules;
 use crate::features::sessions::Sessions;
@@ -230,7 +230,7 @@ pub(super) fn parts_of(state: SystemState) -> Vec<Part> {
         checkpoints,
         life_cycle,
         machines,
-        provenance: Provenance { record, succession: _ },
+        provenance,
         // The header has the key, because the entries are indexed with it.
         hasher: _,
         // The members' indexes have the same terms.
@@ -271,7 +271,7 @@ pub(super) fn parts_of(state: SystemState) -> Vec<Part> {
         Content::Checkpoints(checkpoints),
         Content::Machines(machines),
         Content::HoldLimits(hold_limits),
-        Content::SpecRecord(record),
+        Content::SpecRecord(provenance.record().clone()),
     ];
     contents.into_iter().chain(contents_of_history(history, deletion_shares)).map(Part).collect()
 }

@@ -25,8 +25,8 @@ pub(super) async fn enforce(state: &State, takeover: Option<ForcedTakeover>, dea
     let Demotion { successor, index, .. } = demotion;
     let is_settled = move |log: &SystemState| {
         let is_final =
-            log.demotions().current.is_some_and(|current| current.phase != DemotionPhase::Prepared);
-        is_final || log.demotions().dismissed.contains(&successor)
+            log.demotions().current().is_some_and(|current| current.phase != DemotionPhase::Prepared);
+        is_final || log.demotions().dismissed().contains(&successor)
     };
     if matches!(handle.inspect(is_settled).await, Ok(Some(true))) {
         return handle.expect_demotion(None);

@@ -122,8 +122,8 @@ impl StatusSummary {
             is_full_alone: node.is_full_alone(),
             is_behind: node.is_behind(),
             archive: system.and_then(|system| system.archive()),
-            demotion: system.and_then(|system| system.demotions().current),
-            succession: system.map(|system| system.provenance().succession.clone()).unwrap_or_default(),
+            demotion: system.and_then(|system| system.demotions().current()),
+            succession: system.map(|system| system.provenance().succession().clone()).unwrap_or_default(),
             commit_latency: node.commit_latency(),
         }
     }

@@ -79,7 +79,7 @@ impl Driver {
             return ApplicationState { first_index, last_index, ..ApplicationState::default() };
         };
         ApplicationState {
-            consumers: system.consumers().positions.clone(),
+            consumers: system.consumers().positions().clone(),
             consumer_expiry: system
                 .consumers()
                 .expiries()

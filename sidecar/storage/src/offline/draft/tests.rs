@@ -184,8 +184,8 @@ fn check_reports_a_state_that_violates_an_invariant() {
     let damage_with_consumer_at = |position| {
         let mut restore = Restore::begin();
         restore.append(&["a"]);
-        restore.state.tamper().consumers.positions.insert("reader".into(), Index(position));
-        restore.state.tamper().consumers.registered_at.insert("reader".into(), Index(0));
+        restore.state.tamper().consumers.tamper().0.insert("reader".into(), Index(position));
+        restore.state.tamper().consumers.tamper().1.insert("reader".into(), Index(0));
         restore.draft.finish(&restore.state, Ballot::ZERO, MemberId(9), "new").unwrap();
         install_draft(restore.dir.path()).unwrap();
         crate::offline::Offline::open(restore.dir.path(), None)

@@ -96,7 +96,7 @@ impl FaultScheduler {
         }
         let is_missing = self
             .leader_state()
-            .is_some_and(|system| !system.consumers().positions.contains_key(STALLED_CONSUMER));
+            .is_some_and(|system| !system.consumers().positions().contains_key(STALLED_CONSUMER));
         if options.forgotten_consumer && is_missing && !self.settling {
             self.request(|request| SpaceAction::AddConsumer { request, name: STALLED_CONSUMER.into() })?;
         }
@@ -200,7 +200,8 @@ impl FaultScheduler {
     /// Requires that a request which adds no entry is chosen: a new consumer `name`.
     fn require_progress(&mut self, name: &str) -> Result<(), Violation> {
         self.require_eventually("a quorum can repair its log, whichever disks are full", |director| {
-            if director.leader_state().is_some_and(|system| system.consumers().positions.contains_key(name)) {
+            if director.leader_state().is_some_and(|system| system.consumers().positions().contains_key(name))
+            {
                 return Ok(true);
             }
             director
@@ -249,7 +250,7 @@ impl FaultScheduler {
         self.run_for(self.swarm.client_timeouts.1)?;
         self.require_eventually("a quorum can repair its log, whichever disks are full", |director| {
             let Some(system) = director.leader_state() else { return Ok(false) };
-            let names: Vec<String> = system.consumers().positions.keys().cloned().collect();
+            let names: Vec<String> = system.consumers().positions().keys().cloned().collect();
             let is_low = system.settings().retention.entries == Some(1);
             let is_done = names.is_empty() && is_low;
             for name in names {

@@ -21,7 +21,7 @@ impl DemotionModel {
                 && before.log_time() == after.log_time()
                 && before.locks() == after.locks()
                 && before.schedules() == after.schedules()
-                && before.consumers().positions == after.consumers().positions
+                && before.consumers().positions() == after.consumers().positions()
                 && !matches!(step.accepted(), Some((Operation::Queue(_) | Operation::Checkpoint(_), _)));
             ensure!(is_frozen, "a demoted log accepts no writes", "{command:?}");
         } else {
@@ -31,7 +31,7 @@ impl DemotionModel {
         if let Some((Operation::Demotion(operation), _)) = step.outcome() {
             self.apply(*operation);
         }
-        let found = after.demotions().current.map(|demotion| (demotion.phase, demotion.successor));
+        let found = after.demotions().current().map(|demotion| (demotion.phase, demotion.successor));
         ensure!(found == self.current, "a demotion follows its phases", "{found:?} after {command:?}");
         Ok(())
     }

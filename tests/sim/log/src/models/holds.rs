@@ -20,7 +20,7 @@ enum Reader {
 /// The last index that each reader no longer needs.
 fn positions(state: &SystemState) -> BTreeMap<Reader, Index> {
     let mut all = BTreeMap::new();
-    for (name, index) in &state.consumers().positions {
+    for (name, index) in state.consumers().positions() {
         all.insert(Reader::Consumer(name.clone()), *index);
     }
     for (name, listed) in state.checkpoints().by_name() {

@@ -35,7 +35,7 @@ impl PurgeModel {
         }
         let age = model.age(target);
         ensure!(age >= purge_within / 4, "a purge leaves every reader time", "{target:?} after {age:?}");
-        for (name, position) in &step.after.consumers().positions {
+        for (name, position) in step.after.consumers().positions() {
             // A grant's hold limit may end sooner.
             let is_local = step.after.holdings().values().all(|holdings| !holdings.consumers.contains(name));
             ensure!(

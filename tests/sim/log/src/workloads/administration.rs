@@ -99,7 +99,7 @@ fn set_tiering(client: &mut Client<'_>) -> Option<Request> {
 }
 
 pub(super) fn change_demotion(client: &mut Client<'_>) -> Option<Request> {
-    let successor = match client.state.demotions().current {
+    let successor = match client.state.demotions().current() {
         Some(current) if client.random.chance(800) => current.successor,
         _ => ClusterId([client.random.one_of(&[1, 2]); 16]),
     };

@@ -36,7 +36,7 @@ fn send(property: &'static str, operations: Vec<Operation>) -> Option<Unfinished
 /// The first property that does not hold at a leader which has applied every chosen slot. The `lost` members never return.
 pub(crate) fn next(client: &mut Client<'_>, lost: &[MemberId]) -> Option<Unfinished> {
     let (state, now) = (client.state, client.clocks.true_time());
-    if let Some(demotion) = state.demotions().current {
+    if let Some(demotion) = state.demotions().current() {
         return send(
             "a demotion can be ended",
             vec![Operation::Demotion(DemotionOperation::Resume(demotion.successor))],
@@ -54,7 +54,7 @@ pub(crate) fn next(client: &mut Client<'_>, lost: &[MemberId]) -> Option<Unfinis
         return Some(Unfinished { property: "every job is delivered", remedy: drain(client, name, queue) });
     }
     let mut removals = Vec::new();
-    for name in state.consumers().positions.keys().take(8) {
+    for name in state.consumers().positions().keys().take(8) {
         removals.push(Operation::Consumer(ConsumerOperation::Remove { name: name.clone() }));
     }
     for (name, _) in state.checkpoints().by_name() {

@@ -480,7 +480,7 @@ fn indexes_stay_valid_through_switchovers_but_not_through_a_restore() {
     let mut switch_over = |source, successor| {
         let operation = synod_log::backup::ProvenanceOperation::Continue { source, successor };
         log.apply(Operation::Provenance(operation)).unwrap();
-        log.state.provenance().succession.clone()
+        log.state.provenance().succession().clone()
     };
     switch_over(first, second);
     let succession = switch_over(second, third);

@@ -42,7 +42,7 @@ fn a_consumer_learns_that_deleted_entries_were_purged_ahead_of_it() {
         assert_eq!((log.gap(consumer, "a:*", 0), log.gap(consumer, "b:*", 0)), (expected, None));
         log.apply(Operation::Consumer(ConsumerOperation::Seek { name: "slow".into(), index: Index(0) }))
             .unwrap();
-        consumer.token.deletions = log.state.consumers().registered_at["slow"];
+        consumer.token.deletions = log.state.consumers().registered_at()["slow"];
         assert_eq!(log.gap(consumer, "a:*", 0), None, "a seek accepts the gap");
     }
 }

@@ -149,7 +149,7 @@ fn lasting_conflict(append: &Append, condition: &Condition, conflict: Index) -> 
 /// has no effect.
 #[cold]
 fn demoted_outcome(operation: &Operation, state: &SystemState) -> Option<Result<Reply, ApplyError>> {
-    let demotion = state.demotions().current.filter(|_| operation.is_client_write())?;
+    let demotion = state.demotions().current().filter(|_| operation.is_client_write())?;
     let earlier = operation.as_append().and_then(|append| match state.is_key_expired(append) {
         true => Some(Err(IdentityRejected::KeyExpired.into())),
         false => state.cached_outcome(append),
