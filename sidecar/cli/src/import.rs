@@ -14,9 +14,11 @@ use std::fs::{File, Permissions};
 use std::io::{BufReader, Read};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
-use synod_archive::Repository;
 use synod_archive::export::{ImportOptions, StagedLog, check_unused, stage};
+use synod_archive::{Error, Repository};
 use synod_log::ClusterId;
 use synod_log::query::{TermHasher, TermKey};
 use synod_log::types::settings::SEAL_BYTES;
@@ -73,8 +75,8 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let scratch =
         tempfile::Builder::new().prefix("synod-import-").permissions(Permissions::from_mode(0o700)).tempdir();
     let scratch = scratch.context("set TMPDIR to a writable directory")?;
-    let staged = until_interrupted(read_file(&options, scratch.path())).await?;
-    if let Err(error) = until_interrupted(upload(&staged, &repository)).await {
+    let staged = until_interrupted(read_file(&options, scratch.path())).await??;
+    if let Err(error) = upload(&staged, &repository).await {
         let archive = staged.archive_in(&repository);
         let discard = async { archive.delete(archive.list().await?.objects.into_keys()).await };
         return Err(match discard.await {
@@ -89,10 +91,10 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
 }
 
 /// Turns SIGINT and SIGTERM into errors, so that the caller removes what it has written.
-async fn until_interrupted<T>(work: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
+async fn until_interrupted<T>(work: impl Future<Output = T>) -> anyhow::Result<T> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
-        result = work => return result,
+        result = work => return Ok(result),
         _ = interrupt.recv() => {}
         _ = terminate.recv() => {}
     }
@@ -135,7 +137,24 @@ async fn read_file(options: &Options, scratch: &Path) -> anyhow::Result<StagedLo
 async fn upload(staged: &StagedLog, repository: &Repository) -> anyhow::Result<()> {
     let bar =
         byte_progress_bar(staged.bytes())?.with_message("storing").with_finish(ProgressFinish::AndClear);
-    Ok(staged.upload(repository, |bytes| bar.inc(bytes)).await?)
+    let is_interrupted = AtomicBool::new(false);
+    let mut upload = pin!(staged.upload(repository, |bytes| {
+        bar.inc(bytes);
+        if is_interrupted.load(Ordering::Relaxed) {
+            Err(Error::Local("interrupted".to_owned()))
+        } else {
+            Ok(())
+        }
+    }));
+    match until_interrupted(&mut upload).await {
+        Ok(result) => Ok(result?),
+        Err(interruption) => {
+            // A write that is dropped may still arrive after the clean-up, so only a second signal abandons it.
+            is_interrupted.store(true, Ordering::Relaxed);
+            drop(until_interrupted(upload).await);
+            Err(interruption)
+        }
+    }
 }
 
 impl Report {

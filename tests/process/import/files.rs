@@ -176,6 +176,49 @@ fn an_import_does_not_join_another_archive() {
     assert_eq!(std::fs::read_dir(dir.path().join("archive")).unwrap().count(), 1);
 }
 
+#[test]
+#[ignore = "suite: process"]
+fn an_import_that_is_stopped_while_it_stores_can_be_repeated() {
+    use rustix::process::{Pid, Signal, kill_process};
+    let dir = tempfile::tempdir().unwrap();
+    // Random text does not compress, so the archive has several parts.
+    let line = |_| {
+        format!(
+            "{{\"text\": \"{}\"}}\n",
+            String::from_iter((0..300).map(|_| uuid::Uuid::new_v4().to_string()))
+        )
+    };
+    std::fs::write(dir.path().join("file"), String::from_iter((0..3_000).map(line))).unwrap();
+    for (signal, to) in [(Signal::INT, "interrupted"), (Signal::KILL, "killed")] {
+        let mut import = binary();
+        import
+            .args(["admin", "import", "file", "--to", to])
+            .current_dir(dir.path())
+            .env("TMPDIR", dir.path());
+        let mut import = import.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let archive = dir.path().join(to);
+        while count_files(&archive) < 2 && import.try_wait().unwrap().is_none() {
+            std::thread::sleep(std::time::Duration::from_micros(200));
+        }
+        if import.try_wait().unwrap().is_none() {
+            kill_process(Pid::from_child(&import), signal).unwrap();
+        }
+        let has_ended_first = import.wait().unwrap().success();
+        let retry = || synod(dir.path(), &format!("admin import - --to {to}"), CLEAN.as_bytes());
+        if signal == Signal::INT && !has_ended_first {
+            assert_eq!(count_files(&archive), 0);
+            assert!(retry().status.success());
+        } else if !synod(dir.path(), &format!("admin backup verify {to}"), b"").status.success() {
+            assert!(stderr(&retry()).contains("delete that folder if an import was killed"));
+        }
+    }
+}
+
+fn count_files(dir: &Path) -> usize {
+    let paths = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.map(|path| if path.is_dir() { count_files(&path) } else { 1 }).sum()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn an_interrupted_import_leaves_nothing() {

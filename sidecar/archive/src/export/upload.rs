@@ -19,10 +19,16 @@ use synod_log::value::Value;
 /// Also if the store fails.
 pub async fn check_unused(repository: &Repository) -> Result<()> {
     for cluster in repository.clusters().await? {
-        if !repository.archive(cluster).list().await?.objects.is_empty() {
-            let label = &repository.label;
+        let (catalog, label) = (repository.archive(cluster).list().await?, &repository.label);
+        if catalog.origins().next().is_some() {
             return Err(Error::Local(format!(
                 "{label} already has the archive {cluster}: name another location"
+            )));
+        }
+        // It is not deleted here, because its writer may still be running.
+        if !catalog.objects.is_empty() {
+            return Err(Error::Local(format!(
+                "{label} has the incomplete archive {cluster}: delete that folder if an import was killed, or name another location"
             )));
         }
     }
@@ -52,23 +58,28 @@ impl StagedLog {
         repository.archive(self.genesis.cluster)
     }
 
-    /// Writes the archive, and reports the bytes of each part. Nothing can be restored from it before the last object.
+    /// Writes the archive, and reports the bytes of each part before it is written. Nothing can be restored from it before the
+    /// last object.
     ///
     /// # Errors
-    /// If the store or the local directory fails.
-    pub async fn upload(&self, repository: &Repository, mut report: impl FnMut(u64)) -> Result<()> {
+    /// If the store, the local directory or `report` fails.
+    pub async fn upload(
+        &self,
+        repository: &Repository,
+        mut report: impl FnMut(u64) -> Result<()>,
+    ) -> Result<()> {
         let archive = self.archive_in(repository);
         for file in &self.state.history().manifest.files {
             for part in parts(file) {
                 let content = read_part(&synod_files::history::path(&self.dir, &file.digest), part)?;
-                report(content.len() as u64);
+                report(content.len() as u64)?;
                 archive.put_history_part(file, part, content).await?;
             }
         }
         for checkpoint in self.state.checkpoints().states() {
             for part in CheckpointPart::all(checkpoint) {
                 let content = read_part(&checkpoint_path(&self.dir, &checkpoint.digest), part)?;
-                report(content.len() as u64);
+                report(content.len() as u64)?;
                 archive.put(Name::Checkpoint(part), content).await?;
             }
         }

@@ -120,7 +120,7 @@ impl Replica {
         let dir = tempfile::tempdir().unwrap();
         let staged = stage(text, dir.path(), &options).unwrap();
         let repository = Repository::new(Arc::new(FaultyStore::new(1)), "imported".into(), Keys::default());
-        block_on(staged.upload(&repository, drop)).unwrap();
+        block_on(staged.upload(&repository, |_| Ok(()))).unwrap();
         let state = block_on(read_tail(&staged.archive_in(&repository))).unwrap().state;
         state.check_invariants().unwrap();
 
