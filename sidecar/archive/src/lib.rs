@@ -56,7 +56,7 @@ pub use replay::rebuild::HistoryFinder;
 pub use replay::tail::{Tail, read_tail};
 pub use replay::target::Target;
 pub use restore::deletions::Deletion;
-pub use restore::erasures::{ErasurePolicy, explain_undone_erasures};
+pub use restore::erasures::{ErasurePolicy, explain_later_erasures, explain_undone_erasures};
 pub use restore::history::HistoryOptions;
 pub use restore::sink::{Sink, StreamVisitor};
 pub use restore::{Completion, Progress, Restore};

@@ -19,3 +19,5 @@ pub const SOURCE_TIMEOUT: Duration = Duration::from_mins(3);
 pub(crate) fn memory_bytes(values: &[Bytes]) -> usize {
     values.iter().map(|value| value.len() + ITEM_BYTES).sum()
 }
+/// Number of other logs that a restore warns about, for each reason.
+pub(crate) const MAX_NAMED_LOGS: usize = 3;

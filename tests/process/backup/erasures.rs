@@ -197,6 +197,57 @@ async fn ledger_of_a_million_records_is_applied_and_inherited() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
+async fn export_of_a_backup_heeds_copies_and_the_erasures_of_successors() {
+    let [bucket, lake] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (url, backup) = (text(bucket.path()), settings(text(bucket.path())));
+    let mut first = start(1, &backup).await;
+    first.members[0].client().stream("user:17").append(SECRET, 0).await.unwrap();
+    first.members[0].terminate();
+    let restore = async |options: &[&str]| {
+        Cluster::start_with(1, |member| {
+            let line =
+                ["admin", "restore", "--from", url, "--to", text(&member.data_dir), "--name", &member.name];
+            run_json(&[&line, options].concat());
+            prepare(member, &backup);
+        })
+        .await
+    };
+    let export = |options: &[&str]| {
+        crate::common::binary().args(["admin", "export", "--archive", url]).args(options).output().unwrap()
+    };
+    let former = format!("--log-id={}", first.cluster_id);
+
+    let mut copy = restore(&[]).await;
+    let copy_id = uuid::Uuid::from_slice(&copy.members[0].ready().await.cluster_id).unwrap();
+    copy.members[0].client().stream("order:1").append(CONTROL, 0).await.unwrap();
+    copy.members[0].terminate();
+    assert!(stderr(&export(&["--format=log"])).contains(&copy_id.to_string()));
+    let mistaken = export(&["--format=log", &former, text(&copy.members[0].data_dir)]);
+    assert!(stderr(&mistaken).contains("but --log-id names"), "{}", stderr(&mistaken));
+
+    let second = restore(&["--take-over", &format!("--cluster-id={}", first.cluster_id)]).await;
+    let member = &second.members[0];
+    member.ready().await;
+    member.client().stream("order:1").append(CONTROL, 0).await.unwrap();
+    flush(member).await;
+    assert!(contains(&export(&["--format=log", &former]).stdout, SECRET));
+    member.client().stream("user:17").erase(None).await.unwrap();
+    flush(member).await;
+    let sources: [&[&str]; 3] = [
+        &["--format=log"],
+        &["--format=log", text(&first.members[0].data_dir)],
+        &["--format=parquet", "--to", text(lake.path())],
+    ];
+    for source in sources {
+        let output = export(&[source, &[&former]].concat());
+        assert!(stderr(&output).contains("has erased streams"), "{source:?}: {}", stderr(&output));
+        assert!(!output.status.success() && output.stdout.is_empty());
+    }
+    assert_eq!(std::fs::read_dir(lake.path()).unwrap().count(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn damaged_ledger_does_not_block_a_switchover() {
     let bucket = tempfile::tempdir().unwrap();
     let url = text(bucket.path());

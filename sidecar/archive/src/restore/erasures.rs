@@ -327,6 +327,27 @@ pub async fn explain_undone_erasures(
     }
 }
 
+/// Says why the log of `archive`, which ends with `state`, may have streams that a successor has erased; `None` if it has none.
+///
+/// # Errors
+/// If the store fails.
+pub async fn explain_later_erasures(archive: &Archive, state: &SystemState) -> Result<Option<String>> {
+    let search = ErasureSearch {
+        archive,
+        restored: state,
+        is_at_end: true,
+        lost_history: &[],
+        policy: ErasurePolicy::Apply,
+        new_cluster: archive.cluster(),
+    };
+    let mut evidence = Evidence::default();
+    search.read_successors(&Listing::load(archive).await?, &mut evidence).await?;
+    match evidence.unapplied.len() {
+        0 => Ok(evidence.problems.into_iter().next()),
+        _ => Ok(Some("a log that has taken over from it has erased streams".to_owned())),
+    }
+}
+
 /// Lists an archive, and reads the ledger of the branch that it names.
 async fn load(archive: &Archive, problems: &mut Vec<String>) -> Result<(Listing, Ledger)> {
     let mut listings = 1;

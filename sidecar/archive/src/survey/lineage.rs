@@ -3,7 +3,7 @@
 //! Neither clocks nor recovery counts decide: a log is superseded only by one that knew where its archive ends.
 
 use crate::error::{Error, Result};
-use crate::limits::{MAX_RECOVERIES, SOURCE_TIMEOUT};
+use crate::limits::{MAX_NAMED_LOGS, MAX_RECOVERIES, SOURCE_TIMEOUT};
 use crate::objects::marker::{MarkerKind, TakeoverMarker};
 use crate::objects::names::Name;
 use crate::store::archive::{Archive, Repository};
@@ -156,7 +156,7 @@ impl Directory {
     }
 
     /// The copies that have archived something, and that no log has taken over from.
-    pub(crate) fn copies(&self) -> impl Iterator<Item = (ClusterId, &Listing)> {
+    fn copies(&self) -> impl Iterator<Item = (ClusterId, &Listing)> {
         let all = self.archives.iter().map(|(cluster, listing)| (*cluster, listing));
         all.filter(|(id, listing)| {
             self.is_copy(*id) && !listing.is_empty() && self.successor_of(listing).is_none()
@@ -164,8 +164,9 @@ impl Directory {
     }
 
     /// Fails if a copy seems to have replaced `head`: that has written nothing since the copy began, although the copy ran for
-    /// long enough to tell. Somebody has then recovered from a disaster without a takeover.
-    pub(crate) fn check_no_copy_has_replaced(&self, head: ClusterId) -> Result<()> {
+    /// long enough to tell. Somebody has then recovered from a disaster without a takeover. Otherwise it returns warnings
+    /// that name the copies.
+    pub(crate) fn check_copies(&self, head: ClusterId) -> Result<Vec<String>> {
         let last_write = |listing: &Listing| {
             // Other logs write markers and reports into an archive, so permanent objects are no sign of life.
             let own = listing.catalog.objects.iter().filter(|(name, _)| !name.is_permanent());
@@ -182,7 +183,12 @@ impl Directory {
                 )));
             }
         }
-        Ok(())
+        let warning = |(copy, _)| {
+            format!(
+                "the log {copy} is a copy, and is ignored. If applications have moved to it, name its cluster id"
+            )
+        };
+        Ok(self.copies().take(MAX_NAMED_LOGS).map(warning).collect())
     }
 
     /// Whether a log that is no copy has archived something that no other has taken over from.
@@ -319,5 +325,16 @@ impl Repository {
     /// If the store fails, or there is no such archive.
     pub async fn select(&self, wanted: Option<ClusterId>) -> Result<Archive> {
         Ok(self.archive(Directory::load(self).await?.select(&self.label, wanted)?))
+    }
+
+    /// The archive that a restore would choose, and its warnings about the copies that it passes over.
+    ///
+    /// # Errors
+    /// As [`Repository::select`], and if a copy seems to have replaced the newest log.
+    pub async fn select_source(&self, wanted: Option<ClusterId>) -> Result<(Archive, Vec<String>)> {
+        let directory = Directory::load(self).await?;
+        let source = directory.select(&self.label, wanted)?;
+        let warnings = if wanted.is_none() { directory.check_copies(source)? } else { Vec::new() };
+        Ok((self.archive(source), warnings))
     }
 }

@@ -4,7 +4,7 @@
 mod markers;
 
 use crate::error::{Error, Result};
-use crate::limits::SOURCE_TIMEOUT;
+use crate::limits::{MAX_NAMED_LOGS, SOURCE_TIMEOUT};
 use crate::objects::marker::Choice;
 use crate::objects::names::{BranchId, Name};
 use crate::objects::records::Prefix;
@@ -32,8 +32,6 @@ const DIRECTORY_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_OBSERVATION_GAP: Duration = Duration::from_secs(15);
 /// Pause after a standby has failed to write its report.
 const REPORT_RETRY_DELAY: Duration = Duration::from_mins(1);
-/// Number of other logs that a restore warns about, for each reason.
-const MAX_NAMED_LOGS: usize = 3;
 const STALE_CHOICE: &str = "an earlier restore has used this choice of cluster id, branch and target, so it is ignored, and \
                             the end of the newest log is restored: remove it, or confirm it again";
 
@@ -473,12 +471,7 @@ impl<S: Sink> Takeover<S> {
         let order = self.effective_order(*order)?;
         let source = self.directory.select(&self.repository.label, order.source)?;
         if order.source.is_none() && order.mode != Mode::Standby {
-            self.directory.check_no_copy_has_replaced(source)?;
-            for (copy, _) in self.directory.copies().take(MAX_NAMED_LOGS) {
-                self.warnings.push(format!(
-                    "the log {copy} is a copy, and is ignored. If applications have moved to it, name its cluster id"
-                ));
-            }
+            self.warnings.extend(self.directory.check_copies(source)?);
         }
         if let Some(listing) = self.directory.archives.get(&source) {
             for (successor, _) in listing.undismissed_markers().take(MAX_NAMED_LOGS) {

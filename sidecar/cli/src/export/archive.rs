@@ -1,15 +1,15 @@
 //! Reads an archive as a client reads the log. One history file at a time is on the local disk, so the log may have any size.
 
 use super::dataset::{Dataset, Extent, Report};
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use std::time::{Duration, UNIX_EPOCH};
 use synod_archive::{Archive, Error, Repository, Tail};
 use synod_client::{Entry, Tombstone};
 use synod_files::history::{Cache, Direction, FileReader, Import};
-use synod_log::Index;
 use synod_log::deletion::Tombstones;
 use synod_log::history::{HistoryFile, LocalCopy, Range};
 use synod_log::value::{LogEntry, SystemEntryKind};
+use synod_log::{Index, SystemState};
 use tempfile::TempDir;
 
 pub(super) async fn export(
@@ -19,6 +19,7 @@ pub(super) async fn export(
     retained_only: bool,
 ) -> anyhow::Result<Report> {
     let tail = synod_archive::read_tail(archive).await?;
+    check_no_later_erasures(archive, &tail.state).await?;
     let (manifest, through) = (&tail.state.history().manifest, tail.state.last_index());
     let extent = Extent { log: archive.cluster(), first: manifest.empty_through().next().0, last: through.0 };
     let mut dataset = Dataset::open(to, extent, file_bytes).await?;
@@ -49,6 +50,16 @@ pub(super) async fn export(
         push(entry).await?;
     }
     dataset.finish().await
+}
+
+/// A restore repeats the erasures of the logs that have taken over, and an export must not be a way around that.
+pub(super) async fn check_no_later_erasures(archive: &Archive, state: &SystemState) -> anyhow::Result<()> {
+    let Some(why) = synod_archive::explain_later_erasures(archive, state).await? else { return Ok(()) };
+    bail!(
+        "an export of the log {} might have erased data, because {why}. Export the newest log instead, or restore this one, which \
+         repeats the erasures, and export the result",
+        archive.cluster()
+    )
 }
 
 /// The deletions that hide entries after `after`, and that the files do not reflect yet.

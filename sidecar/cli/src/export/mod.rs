@@ -16,7 +16,7 @@ use clap::{Args, ValueEnum};
 use dataset::{Dataset, Extent, Report};
 use futures::TryStreamExt;
 use std::path::PathBuf;
-use synod_archive::{BranchId, Location, Repository};
+use synod_archive::{Archive, BranchId, Error, Location, Repository};
 use synod_client::{Client, Consistency, ReadOptions, Start};
 
 const EXAMPLES: &str = "Examples:
@@ -139,22 +139,34 @@ async fn export_whole_log(options: Options) -> anyhow::Result<()> {
         (dirs @ [_, ..], repository) => {
             whole_log::Source::of_volumes(dirs, options.copy_to.as_deref(), repository)?
         }
-        ([], Some(repository)) => {
-            let archive = repository.select(options.member.socket.log_id()).await?;
-            whole_log::Source::of_archive(archive.with_branch(options.branch)).await?
-        }
+        ([], Some(repository)) => whole_log::Source::of_archive(select(&repository, &options).await?).await?,
         ([], None) => bail!("--format log needs the data directories of stopped members, or --archive"),
     };
+    if let Some(wanted) = options.member.socket.log_id() {
+        let found = source.cluster();
+        ensure!(found == wanted, "these volumes belong to the log {found}, but --log-id names {wanted}");
+    }
     source.export().await
+}
+
+async fn select(repository: &Repository, options: &Options) -> anyhow::Result<Archive> {
+    let selected = repository.select_source(options.member.socket.log_id()).await;
+    let (archive, warnings) = selected.map_err(|error| match error {
+        Error::SeveralArchives(_) => anyhow::Error::new(error).context("the export needs --log-id"),
+        _ => error.into(),
+    })?;
+    for warning in warnings {
+        eprintln!("warning: {warning} with --log-id");
+    }
+    Ok(archive.with_branch(options.branch))
 }
 
 async fn export_parquet(options: Options) -> anyhow::Result<()> {
     let (to, file_bytes) = (options.destination.open()?, options.destination.file_bytes);
     let report = match &options.archive {
         Some(url) => {
-            let source = options.store.open(url)?.select(options.member.socket.log_id()).await?;
-            archive::export(&source.with_branch(options.branch), to, file_bytes, options.retained_only)
-                .await?
+            let source = select(&options.store.open(url)?, &options).await?;
+            archive::export(&source, to, file_bytes, options.retained_only).await?
         }
         None => export_running_log(&options.member, to, file_bytes, options.retained_only).await?,
     };

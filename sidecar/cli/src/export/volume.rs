@@ -89,7 +89,7 @@ fn open(directory: &Directory) -> anyhow::Result<(Volume, Tail)> {
     }
     ensure!(
         disk.tombstone.is_none(),
-        "this member was removed, so its log is out of date: export another volume"
+        "this member was removed, so its log is out of date: leave it out, and name the volumes of the voters"
     );
     state.check_invariants()?;
 
@@ -152,7 +152,7 @@ fn count_undecided(disk: &DurableState, applied: Slot) -> anyhow::Result<usize> 
     ensure!(
         entries == 0,
         "these volumes have {entries} entries that may have been acknowledged, but do not know whether they are chosen: add \
-         the volumes of the other members, or start the log and stop it again while nobody writes. If it cannot start, \
+         the volumes of any other members, or start the log and stop it again while nobody writes. If it cannot start, \
          run `synod admin recover`, and export its result"
     );
     Ok(requests)

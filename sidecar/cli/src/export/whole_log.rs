@@ -1,6 +1,6 @@
 //! `export --format log`: all of a log, from a volume or an archive. Of an archive, one history file at a time is on the local disk.
 
-use super::archive::download;
+use super::archive::{check_no_later_erasures, download};
 use super::volume::{self, Volume};
 use crate::status::byte_progress_bar;
 use anyhow::{Context, anyhow, bail};
@@ -65,8 +65,15 @@ impl Source {
         Ok(Source { state, replayed: unsealed, store: Store::Archive(archive, catalog) })
     }
 
+    pub(super) fn cluster(&self) -> ClusterId {
+        self.store.cluster()
+    }
+
     /// Writes the log to standard output.
     pub(super) async fn export(self) -> anyhow::Result<()> {
+        if let Store::Archive(archive, _) | Store::Volume(_, Some(archive)) = &self.store {
+            check_no_later_erasures(archive, &self.state).await?;
+        }
         let erasures = self.find_erasures().await?;
         let Source { state, replayed, store } = self;
         let export = Export::new(state, erasures, |checkpoint| store.has_checkpoint(checkpoint));
