@@ -22,20 +22,24 @@ fn imported_archive_starts_a_cluster() {
         fs::create_dir_all(path.parent().unwrap()).unwrap();
         fs::write(path, text).unwrap();
     }
-    let address = s3.test.get("pod", "s3")["status"]["podIP"].as_str().unwrap().to_owned();
-    let store = format!(
-        "--backup-endpoint http://{address}:9000 --backup-credentials-dir credentials --backup-keys-dir keys"
+    // This machine has no route to the pods, so the store is forwarded to a port on loopback.
+    let script = format!(
+        r#"
+        set -e
+        coproc exec kubectl port-forward --address 127.0.0.1 -n {store_namespace} pod/s3 :9000
+        trap 'kill $COPROC_PID' EXIT
+        read -r _forwarding _from address _ <&"${{COPROC[0]}}"
+        store="--backup-endpoint http://$address --backup-credentials-dir credentials --backup-keys-dir keys"
+        cd {folder}
+        synod admin export --format log --archive s3://backups/synod/{namespace}/log $store > log.jsonl
+        synod admin import log.jsonl --to s3://backups/imported/{namespace}/moved $store
+        "#,
+        store_namespace = s3.test.namespace,
+        namespace = test.namespace,
+        folder = folder.path().display(),
     );
-    let namespace = &test.namespace;
-    for command in [
-        format!(
-            "synod admin export --format log --archive s3://backups/synod/{namespace}/log {store} > log.jsonl"
-        ),
-        format!("synod admin import log.jsonl --to s3://backups/imported/{namespace}/moved {store}"),
-    ] {
-        let (succeeded, output) = test.shell(&format!("cd {} && {command}", folder.path().display()));
-        assert!(succeeded, "{command}: {output}");
-    }
+    let (succeeded, output) = test.shell(&script);
+    assert!(succeeded, "{output}");
 
     let from = json!({
         "url": "s3://backups/imported", "endpoint": s3.endpoint(),
