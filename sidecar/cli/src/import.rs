@@ -151,7 +151,13 @@ async fn upload(staged: &StagedLog, repository: &Repository) -> anyhow::Result<(
         Err(interruption) => {
             // A write that is dropped may still arrive after the clean-up, so only a second signal abandons it.
             is_interrupted.store(true, Ordering::Relaxed);
-            drop(until_interrupted(upload).await);
+            let abandoned = || {
+                format!(
+                    "a write was abandoned, so delete the folder {}",
+                    staged.archive_in(repository).cluster()
+                )
+            };
+            drop(until_interrupted(upload).await.with_context(abandoned)?);
             Err(interruption)
         }
     }
