@@ -244,6 +244,14 @@ async fn export_of_a_backup_heeds_copies_and_the_erasures_of_successors() {
         assert!(!output.status.success() && output.stdout.is_empty());
     }
     assert_eq!(std::fs::read_dir(lake.path()).unwrap().count(), 0);
+
+    for wrong_url in [text(lake.path()), &format!("{url}/{}", first.cluster_id)] {
+        let line =
+            ["admin", "export", "--format=log", text(&first.members[0].data_dir), "--archive", wrong_url];
+        let output = crate::common::binary().args(line).output().unwrap();
+        assert!(stderr(&output).contains("there is no archive"), "{wrong_url}: {}", stderr(&output));
+        assert!(!output.status.success() && output.stdout.is_empty());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -137,7 +137,7 @@ async fn export_whole_log(options: Options) -> anyhow::Result<()> {
     let repository = options.archive.as_ref().map(|url| options.store.open(url)).transpose()?;
     let source = match (options.dirs.as_slice(), repository) {
         (dirs @ [_, ..], repository) => {
-            whole_log::Source::of_volumes(dirs, options.copy_to.as_deref(), repository)?
+            whole_log::Source::of_volumes(dirs, options.copy_to.as_deref(), repository).await?
         }
         ([], Some(repository)) => whole_log::Source::of_archive(select(&repository, &options).await?).await?,
         ([], None) => bail!("--format log needs the data directories of stopped members, or --archive"),

@@ -38,13 +38,17 @@ enum Store {
 }
 
 impl Source {
-    pub(super) fn of_volumes(
+    pub(super) async fn of_volumes(
         dirs: &[PathBuf],
         copy_to: Option<&Path>,
         backup: Option<Repository>,
     ) -> anyhow::Result<Source> {
         let (volume, Tail { state, unsealed }) = volume::open_newest(dirs, copy_to)?;
-        let archive = backup.map(|repository| repository.archive(volume.cluster));
+        // A location without this log's archive would seem to have no later erasures.
+        let archive = match backup {
+            Some(repository) => Some(repository.select(Some(volume.cluster)).await?),
+            None => None,
+        };
         // Fail before the first line, and not after hours.
         for file in state.history().manifest.files.iter().filter(|_| archive.is_none()) {
             if local_copy(&volume, file) < LocalCopy::Whole {
