@@ -286,6 +286,14 @@ impl LogReader {
         self.recent.value_bytes()
     }
 
+    /// Starts to move the WAL's records into the database, and does not block. A promise must wait until all earlier records
+    /// are in the database, so a member that expects to make one can do most of that work in advance.
+    pub fn start_move(&self) {
+        if let Some(mover) = self.mover.upgrade() {
+            mover.start_move();
+        }
+    }
+
     /// The data directory.
     pub fn data_dir(&self) -> std::path::PathBuf {
         layout(&self.layout).files.path().to_owned()

@@ -83,6 +83,8 @@ struct UnmovedRecords {
     indexed_through: Slot,
     /// Whether the next transaction replaces a segment of which most is trimmed.
     awaits_roll: bool,
+    /// True if the waiting records should be moved without the batching delay.
+    is_urgent: bool,
     /// Whether a WAL should be created.
     wants_wal: bool,
     /// A WAL that was created and is not used yet.
@@ -143,7 +145,7 @@ impl Shared {
     fn move_pending(&self, store: &mut RedbStorage, last: Option<Entry>) -> Result<(), StorageError> {
         let (mut entries, through) = {
             let mut queue = self.queue();
-            (queue.bytes, queue.since, queue.first) = (0, None, None);
+            (queue.bytes, queue.since, queue.first, queue.is_urgent) = (0, None, None, false);
             (std::mem::take(&mut queue.entries), queue.sequence)
         };
         if let Some(last) = last {
@@ -193,6 +195,12 @@ impl Shared {
         if self.step() { Ok(()) } else { Err(previous_failure()) }
     }
 
+    /// Has the mover move the waiting records now, and returns without waiting for it.
+    pub(crate) fn start_move(&self) {
+        self.queue().is_urgent = true;
+        self.wake.notify_all();
+    }
+
     /// Creates a WAL if one is wanted; the next commit uses it.
     fn create_requested_wal(&self) -> Result<(), StorageError> {
         if !std::mem::take(&mut self.queue().wants_wal) {
@@ -231,6 +239,7 @@ impl Shared {
                 let rest = queue.since.map(|since| delay.saturating_sub(since.elapsed()));
                 if queue.closing
                     || queue.wants_wal
+                    || queue.is_urgent
                     || queue.bytes >= self.batch_bytes
                     || rest == Some(Duration::ZERO)
                 {

@@ -59,8 +59,8 @@ use std::time::Duration;
 use synod_net::runtime::clock;
 use synod_paxos::status::Role;
 use synod_paxos::{
-    Applied, DurableState, Incoming, Input, Instant, MemberId, Node, Notice, Output, Rejection, RequestId,
-    SessionId, Slot, Write, WriteBatch,
+    Applied, DurableState, Incoming, Input, Instant, MemberId, Message, Node, Notice, Output, Rejection,
+    RequestId, SessionId, Slot, Write, WriteBatch,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -551,6 +551,10 @@ impl Driver {
                 Output::Send(message) => {
                     if let Some(link) = self.links.get(&message.to()).and_then(|links| links.last()) {
                         link.send(&message);
+                    }
+                    // The sender is about to promise a new ballot, and appends are paused until that promise is durable.
+                    if matches!(message.message(), Message::LeaderTransfer(_)) {
+                        self.reader.start_move();
                     }
                 }
                 Output::Persist(batch) => batches.push(batch),
