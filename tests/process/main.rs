@@ -47,6 +47,7 @@ mod shared_reads;
 mod slow_links;
 mod socket_api;
 mod stock;
+mod stop_permit;
 mod streams;
 mod sync_errors;
 mod tag_index;

@@ -27,6 +27,8 @@ pub struct PeerStatus {
     pub round_trip: Option<Duration>,
     /// Number of entries that this member has applied and the peer has not, by the peer's last ping.
     pub lag_entries: Option<u64>,
+    /// The leader that the peer hears, by a ping of the last three election timeouts.
+    pub leader: Option<Ballot>,
     /// At the leader: how long the peer takes to store what is chosen. It grows without bound while the peer falls behind.
     pub lag: Option<Duration>,
     /// At the leader: whether the peer recently gave up leadership because of its disk or its links.

@@ -72,6 +72,8 @@ audit!(Admin {
     changes {
         initialize(InitializeRequest) -> InitializeResponse = "Initialize", |r| log_id(&r.cluster_id);
         join(JoinRequest) -> JoinResponse = "Join", |r| log_id(&r.cluster_id);
+        request_stop_permit(StopPermitRequest) -> StopPermitResponse = "RequestStopPermit",
+            |r| format!("member {}", MemberId(r.member));
         add_learner(ChangeRequest) -> ChangeResponse = "AddLearner", member;
         promote(ChangeRequest) -> ChangeResponse = "Promote", member;
         demote_voter(ChangeRequest) -> ChangeResponse = "DemoteVoter", member;
@@ -118,5 +120,6 @@ audit!(Local {
     reads {}
     changes {
         prepare_stop(PrepareStopRequest) -> PrepareStopResponse = "PrepareStop", |_| String::new();
+        hold_stop_permit(HoldStopPermitRequest) -> StopPermitResponse = "HoldStopPermit", |_| String::new();
     }
 });

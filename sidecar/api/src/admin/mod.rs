@@ -9,6 +9,7 @@ mod demotion;
 pub(crate) mod grants;
 mod lost_erasures;
 mod retention;
+mod stop_permit;
 
 use super::convert;
 use super::grpc::split_request;
@@ -19,6 +20,7 @@ use audited::Audited;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use stop_permit::StopPermit;
 use synod_log::Genesis;
 use synod_log::membership::Change;
 use synod_log::settings::SettingsError;
@@ -38,14 +40,14 @@ use synod_proto::admin::v1::admin_server::{Admin, AdminServer};
 use synod_proto::admin::v1::local_server::{Local, LocalServer};
 use synod_proto::admin::v1::{
     AbandonFileRequest, AbandonFileResponse, AcceptLossRequest, AcceptLossResponse, ChangeRequest,
-    ChangeResponse, ChangeSettingsRequest, ChangeSettingsResponse, InitializeRequest, InitializeResponse,
-    InspectVolumeRequest, InspectVolumeResponse, JobDeclarationResults, JobDeclarations, JoinRequest,
-    JoinResponse, ListGrantsRequest, ListGrantsResponse, PlanRecoveryRequest, PlanRecoveryResponse,
-    PlanRetentionRequest, PlanRetentionResponse, PrepareStopRequest, PrepareStopResponse, PurgeRequest,
-    PurgeResponse, PutSpecRecordRequest, PutSpecRecordResponse, RecoverRequest, RecoverResponse,
-    ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse, ResetClockRequest,
-    ResetClockResponse, SetRetentionRequest, SetRetentionResponse, SetTieringRequest, SetTieringResponse,
-    TransferLeaderRequest, TransferLeaderResponse,
+    ChangeResponse, ChangeSettingsRequest, ChangeSettingsResponse, HoldStopPermitRequest, InitializeRequest,
+    InitializeResponse, InspectVolumeRequest, InspectVolumeResponse, JobDeclarationResults, JobDeclarations,
+    JoinRequest, JoinResponse, ListGrantsRequest, ListGrantsResponse, PlanRecoveryRequest,
+    PlanRecoveryResponse, PlanRetentionRequest, PlanRetentionResponse, PrepareStopRequest,
+    PrepareStopResponse, PurgeRequest, PurgeResponse, PutSpecRecordRequest, PutSpecRecordResponse,
+    RecoverRequest, RecoverResponse, ReleaseGrantRequest, ReleaseGrantResponse, RenewRequest, RenewResponse,
+    ResetClockRequest, ResetClockResponse, SetRetentionRequest, SetRetentionResponse, SetTieringRequest,
+    SetTieringResponse, StopPermitRequest, StopPermitResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use synod_proto::v1::{
     HistoryRequest, HistoryResponse, ListMachinesRequest, ListMachinesResponse, Reason, Resource,
@@ -332,6 +334,16 @@ impl Admin for AdminService {
         Ok(Response::new(PutSpecRecordResponse {}))
     }
 
+    async fn request_stop_permit(
+        &self,
+        request: Request<StopPermitRequest>,
+    ) -> Result<Response<StopPermitResponse>, Status> {
+        let StopPermitRequest { cluster_id, member, requires_all } = request.into_inner();
+        retention::ensure_cluster(&self.shared, parse_cluster_id(&cluster_id)?).await?;
+        let permit = StopPermit::new(&self.shared, &self.clients, MemberId(member));
+        Ok(Response::new(permit.request(requires_all).await?))
+    }
+
     async fn set_tiering(
         &self,
         request: Request<SetTieringRequest>,
@@ -581,5 +593,13 @@ impl Local for AdminService {
             AdminOutcome::StopPrepared => Ok(Response::new(PrepareStopResponse {})),
             other => Err(unexpected_outcome(&other)),
         }
+    }
+
+    async fn hold_stop_permit(
+        &self,
+        _: Request<HoldStopPermitRequest>,
+    ) -> Result<Response<StopPermitResponse>, Status> {
+        let member = self.shared.identity().borrow().member;
+        Ok(Response::new(StopPermit::new(&self.shared, &self.clients, member).hold().await?))
     }
 }

@@ -152,12 +152,15 @@ impl Node {
     }
 
     fn peer_status(&self, now: Instant, member: MemberId) -> PeerStatus {
+        let ping = self.shared.latency.report(member);
+        let recent_ping = ping.filter(|ping| now.since(ping.received) < 3 * self.shared.settings().timeout);
         let mut status = PeerStatus {
             member,
             incarnation: self.peers.of(member).incarnation,
             connected: self.shared.connected.contains(&member),
             round_trip: self.shared.latency.measured_round_trip(member),
-            lag_entries: self.shared.latency.report(member).map(|report| report.lag_entries),
+            lag_entries: ping.map(|ping| ping.lag_entries),
+            leader: recent_ping.and_then(|ping| ping.leader),
             durable_through: Slot(0),
             silent: None,
             caught_up: false,
