@@ -433,6 +433,12 @@ spec:
                     minLength: 1
                     nullable: true
                     type: string
+                  name:
+                    description: 'The NAME in the archive''s path; by default that of this PaxosCluster. All sites of a log need the same one. Edit: reversible.'
+                    maxLength: 40
+                    nullable: true
+                    pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                    type: string
                   region:
                     description: 'The region of the bucket. Edit: reversible.'
                     maxLength: 64
@@ -1305,6 +1311,54 @@ spec:
                           rule: isQuantity(self) && quantity(self).compareTo(quantity('1Mi')) >= 0
                     type: object
                 type: object
+              sites:
+                description: |-
+                  Makes this PaxosCluster one of several sites of an existing log, which may be in other Kubernetes clusters. A site
+                  never creates or restores a log. The pods restart one at a time when the log gets a second site, and when it loses it.
+                nullable: true
+                properties:
+                  list:
+                    description: All sites, including this one. The list of the primary site is in force, and the others should have the same.
+                    items:
+                      description: One site of a log.
+                      properties:
+                        domain:
+                          description: |-
+                            The DNS domain in which the other sites find its pods, as POD.DOMAIN with the ports 7400 and 7401. By default it is that of
+                            the site's headless Service. Edit: may need a confirmation.
+                          maxLength: 200
+                          nullable: true
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*\.?$
+                          type: string
+                        name:
+                          description: 'The name of its PaxosCluster, which has the same namespace as this one. Edit: may need a confirmation.'
+                          maxLength: 40
+                          pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        voters:
+                          description: 'The number of its members that vote, in place of `maxVoters`. Its further members only receive the log. Edit: may need a confirmation.'
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          type: integer
+                      required:
+                      - name
+                      - voters
+                      type: object
+                    maxItems: 7
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - name
+                    x-kubernetes-list-type: map
+                  logId:
+                    description: 'The id of the log: `status.clusterId` of the PaxosCluster that has created it. Edit: may need a confirmation.'
+                    maxLength: 36
+                    type: string
+                required:
+                - list
+                - logId
+                type: object
               socket:
                 default: {}
                 description: The socket in the application's containers.
@@ -2047,6 +2101,12 @@ spec:
                         minLength: 1
                         nullable: true
                         type: string
+                      name:
+                        description: The NAME in the archive's path; by default that of this PaxosCluster. All sites of a log need the same one.
+                        maxLength: 40
+                        nullable: true
+                        pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                        type: string
                       region:
                         description: The region of the bucket.
                         maxLength: 64
@@ -2287,6 +2347,7 @@ spec:
                     enum:
                     - Bootstrap
                     - Restore
+                    - Join
                     - Wake
                     - Hibernate
                     - Grow
@@ -2345,6 +2406,70 @@ spec:
                 - pod
                 - survivors
                 type: object
+              remoteMembers:
+                description: The members at the other sites.
+                items:
+                  description: A pod and its member.
+                  properties:
+                    accessVersion:
+                      description: 'The version of the grants that it has loaded: compare it with `access.version`.'
+                      nullable: true
+                      type: string
+                    appliedIndex:
+                      description: The last index that it has applied.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    chosenThrough:
+                      description: Every slot up to this one is known to it as chosen.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    healthy:
+                      default: false
+                      description: Whether it is reachable and ready.
+                      type: boolean
+                    incarnation:
+                      description: Number of times that it has started.
+                      format: int64
+                      nullable: true
+                      type: integer
+                    leader:
+                      default: false
+                      description: Whether it leads.
+                      type: boolean
+                    lostSince:
+                      description: Since when it has been unreachable and the node of its volume has been gone.
+                      format: date-time
+                      nullable: true
+                      type: string
+                    memberId:
+                      description: 'The member''s id: 16 hexadecimal digits.'
+                      nullable: true
+                      type: string
+                    pod:
+                      description: The pod.
+                      type: string
+                    pvcUID:
+                      description: UID of its PVC.
+                      nullable: true
+                      type: string
+                    role:
+                      default: None
+                      description: Its role in the newest configuration.
+                      enum:
+                      - Voter
+                      - Learner
+                      - None
+                      type: string
+                    zone:
+                      description: The zone of its node, if any. Requires Kubernetes 1.35 or later, or `spec.leader`.
+                      nullable: true
+                      type: string
+                  required:
+                  - pod
+                  type: object
+                type: array
               replicas:
                 default: 0
                 description: Number of pods.
@@ -2523,6 +2648,211 @@ spec:
               selector:
                 description: Label selector of the pods, for `/scale`.
                 type: string
+              sites:
+                description: The sites of the log, if it has any.
+                nullable: true
+                properties:
+                  backup:
+                    description: The backup that all sites use.
+                    nullable: true
+                    properties:
+                      ca:
+                        description: A Secret whose `ca.crt` is trusted for the store, in addition to the public CAs.
+                        nullable: true
+                        properties:
+                          secretName:
+                            description: Its name.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - secretName
+                        type: object
+                      credentials:
+                        description: |-
+                          A Secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; or GOOGLE_SERVICE_ACCOUNT_KEY; or
+                          AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY. By default, the workload identity of the template's
+                          ServiceAccount is used. On Azure, that needs a Secret with only AZURE_STORAGE_ACCOUNT_NAME.
+                        nullable: true
+                        properties:
+                          secretName:
+                            description: Its name.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - secretName
+                        type: object
+                      disableChecksums:
+                        description: 'S3: omits the checksum header of uploads, for a server that rejects it. A bucket with Object Lock needs the header.'
+                        nullable: true
+                        type: boolean
+                      encryption:
+                        description: |-
+                          A Secret with the encryption keys by id, each 32 bytes as hex or base64. With several, `current` has the id of the
+                          one to write with. Keep a copy outside this Kubernetes cluster: nothing can be restored without it.
+                        nullable: true
+                        properties:
+                          secretName:
+                            description: Its name.
+                            maxLength: 253
+                            pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                            type: string
+                        required:
+                        - secretName
+                        type: object
+                      endpoint:
+                        description: The URL of an S3-compatible server, such as https://s3.example.com. By default, the provider's own.
+                        maxLength: 512
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: endpoint must be a URL without credentials, such as https://s3.example.com:9000
+                          rule: self.matches('^https?://[^/@?# ]+(/[^@?# ]*)?$')
+                      interval:
+                        default: 5s
+                        description: 'Longest time that an acknowledged entry waits for its upload, 100ms to 1h: about as much is lost with all volumes.'
+                        maxLength: 32
+                        type: string
+                        x-kubernetes-validations:
+                        - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                          rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                        - message: backup.interval must be a duration from 100ms to 1h, such as 5s
+                          rule: '!self.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || duration(self) >= duration(''100ms'') && duration(self) <= duration(''1h'')'
+                      keep:
+                        description: How far back the log can be restored, such as 30d; rounded up to whole hours. By default, nothing expires.
+                        maxLength: 32
+                        nullable: true
+                        type: string
+                        x-kubernetes-validations:
+                        - message: 'must be a duration with a unit in lower case, such as 30s, 1h30m, 7d or 2w; M is ambiguous: write m or months'
+                          rule: self.matches('^(0|([0-9]+([.][0-9]+)? *(ms|msec|millis|s|secs?|seconds?|m|mins?|minutes?|h|hrs?|hours?|d|days?|w|wks?|weeks?|months?|y|yrs?|years?) *)+)$')
+                        - message: must be more than zero; leave it out for the default
+                          rule: self.matches('[1-9]')
+                        - message: backup.keep must be at least 1h, such as 30d; leave it out to keep everything
+                          rule: '!self.matches(''^([0-9]+([.][0-9]+)?(ms|s|m|h))+$'') || duration(self) >= duration(''1h'')'
+                      kmsKeyId:
+                        description: 'S3: the id or ARN of the KMS key for server-side encryption (SSE-KMS). By default, the bucket''s setting applies.'
+                        maxLength: 2048
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      name:
+                        description: The NAME in the archive's path; by default that of this PaxosCluster. All sites of a log need the same one.
+                        maxLength: 40
+                        nullable: true
+                        pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                        type: string
+                      region:
+                        description: The region of the bucket.
+                        maxLength: 64
+                        minLength: 1
+                        nullable: true
+                        type: string
+                      url:
+                        description: |-
+                          s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH. The archive is in NAMESPACE/NAME/CLUSTER-ID below it, so
+                          many clusters can share a URL.
+                        maxLength: 512
+                        type: string
+                        x-kubernetes-validations:
+                        - message: backup.url must be s3://BUCKET/PATH, gs://BUCKET/PATH or az://CONTAINER/PATH; put credentials in the Secret of backup.credentials, and the address of an S3-compatible server in backup.endpoint
+                          rule: self.matches('^(s3|gs|az)://[^/@?# ]+(/[^@?# ]*)?$')
+                      virtualHosted:
+                        description: 'S3: addresses the bucket as BUCKET.HOST instead of HOST/BUCKET.'
+                        nullable: true
+                        type: boolean
+                      whenBehind:
+                        default: Hold
+                        description: |-
+                          What happens while the archive is behind. `Hold`: the log is not trimmed, even if its disks fill up. `Skip`: it is
+                          trimmed when a disk is nearly full, which leaves a gap in the archive.
+                        enum:
+                        - Hold
+                        - Skip
+                        type: string
+                    required:
+                    - url
+                    type: object
+                  dropped:
+                    description: The sites that were dropped from the list, and still have members.
+                    items:
+                      description: One site of a log.
+                      properties:
+                        domain:
+                          description: |-
+                            The DNS domain in which the other sites find its pods, as POD.DOMAIN with the ports 7400 and 7401. By default it is that of
+                            the site's headless Service.
+                          maxLength: 200
+                          nullable: true
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*\.?$
+                          type: string
+                        name:
+                          description: The name of its PaxosCluster, which has the same namespace as this one.
+                          maxLength: 40
+                          pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        voters:
+                          description: The number of its members that vote, in place of `maxVoters`. Its further members only receive the log.
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          type: integer
+                      required:
+                      - name
+                      - voters
+                      type: object
+                    type: array
+                  list:
+                    description: The list in force.
+                    items:
+                      description: One site of a log.
+                      properties:
+                        domain:
+                          description: |-
+                            The DNS domain in which the other sites find its pods, as POD.DOMAIN with the ports 7400 and 7401. By default it is that of
+                            the site's headless Service.
+                          maxLength: 200
+                          nullable: true
+                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*\.?$
+                          type: string
+                        name:
+                          description: The name of its PaxosCluster, which has the same namespace as this one.
+                          maxLength: 40
+                          pattern: ^[a-z]([-a-z0-9]*[a-z0-9])?$
+                          type: string
+                        voters:
+                          description: The number of its members that vote, in place of `maxVoters`. Its further members only receive the log.
+                          format: int32
+                          maximum: 15.0
+                          minimum: 0.0
+                          type: integer
+                      required:
+                      - name
+                      - voters
+                      type: object
+                    maxItems: 7
+                    type: array
+                  logId:
+                    description: The log for which it was written. A log that is restored or recovered from that one has no sites at first.
+                    type: string
+                  primary:
+                    description: The site that applies the list, the settings, the retention, the queues and the schedules.
+                    type: string
+                  primaryUID:
+                    description: The UID of its PaxosCluster.
+                    type: string
+                  term:
+                    description: A number that rises with each promotion. A site becomes primary if its annotation synod.dev/promote-site has this value.
+                    format: int64
+                    type: integer
+                required:
+                - list
+                - logId
+                - primary
+                - primaryUID
+                - term
+                type: object
               stateMachines:
                 description: The application's replicated state machines and their replicas, as the leader last reported.
                 nullable: true
@@ -2628,7 +2958,7 @@ spec:
                 type: string
               voters:
                 default: 0
-                description: Number of members that vote.
+                description: Number of members that vote, at all sites.
                 format: int32
                 type: integer
             type: object
@@ -2646,7 +2976,7 @@ spec:
         - message: restoreFrom needs a url, unless the archive is in the store of spec.backup
           rule: '!has(self.spec.restoreFrom) || has(self.spec.restoreFrom.url) || has(self.spec.backup)'
         - message: 'the backup cannot be moved or removed while the cluster is hibernated, because the members must record that in the former archive: raise replicas first'
-          rule: '!has(oldSelf.spec.backup) || (self.spec.replicas > 0 && oldSelf.spec.replicas > 0) || (has(self.spec.backup) && self.spec.backup.url == oldSelf.spec.backup.url && has(self.spec.backup.endpoint) == has(oldSelf.spec.backup.endpoint) && (!has(self.spec.backup.endpoint) || self.spec.backup.endpoint == oldSelf.spec.backup.endpoint))'
+          rule: '!has(oldSelf.spec.backup) || (self.spec.replicas > 0 && oldSelf.spec.replicas > 0) || (has(self.spec.backup) && self.spec.backup.url == oldSelf.spec.backup.url && has(self.spec.backup.name) == has(oldSelf.spec.backup.name) && (!has(self.spec.backup.name) || self.spec.backup.name == oldSelf.spec.backup.name) && has(self.spec.backup.endpoint) == has(oldSelf.spec.backup.endpoint) && (!has(self.spec.backup.endpoint) || self.spec.backup.endpoint == oldSelf.spec.backup.endpoint))'
         - message: history.tiered needs a backup with whenBehind Hold, because the archive has the only copy of older entries
           rule: '!has(self.spec.history) || !self.spec.history.tiered || (has(self.spec.backup) && self.spec.backup.whenBehind == ''Hold'')'
     served: true

@@ -141,13 +141,13 @@ groups:
       - alert: SynodNotAsDeclared
         expr: >-
           max by (namespace, paxoscluster, condition, reason) (
-          synod_operator_cluster_condition{condition=~"JobsReady|ZoneRedundant", reason!="ChangeBlocked"}) == 0
+          synod_operator_cluster_condition{condition=~"JobsReady|SiteReady|SiteRedundant|ZoneRedundant", reason!="ChangeBlocked"}) == 0
           unless on (namespace, paxoscluster) synod_operator_cluster_condition{condition="Available"} == 0
         for: 30m
         labels: {severity: warning}
         annotations:
           summary: The condition {{ $labels.condition }} of {{ $labels.namespace }}/{{ $labels.paxoscluster }} is false.
-          description: A queue or a schedule is not applied, or the loss of one zone would stop the log.
+          description: A queue or a schedule is not applied, the sites disagree, or the loss of one zone or site would stop the log.
       - alert: SynodBacklogGrowing
         expr: >-
           max by (namespace, paxoscluster, queue) (synod_queue_backlog_jobs)

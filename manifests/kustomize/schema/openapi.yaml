@@ -30,6 +30,14 @@ definitions:
             type: array
             x-kubernetes-patch-merge-key: name
             x-kubernetes-patch-strategy: merge
+          sites:
+            properties:
+              list:
+                items:
+                  type: object
+                type: array
+                x-kubernetes-patch-merge-key: name
+                x-kubernetes-patch-strategy: merge
           template:
             $ref: '#/definitions/io.k8s.api.core.v1.PodTemplateSpec'
     x-kubernetes-group-version-kind:

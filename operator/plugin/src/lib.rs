@@ -19,6 +19,7 @@ mod preview;
 mod quoted_commands;
 mod recover;
 mod report;
+mod sites;
 mod tables;
 mod ui;
 mod why;
@@ -146,6 +147,9 @@ enum AdminCommand {
     ///
     /// No pod restarts. Certificates are also renewed automatically, long before they expire.
     RotateCertificates(Cluster),
+    /// Manage a log that spans Kubernetes clusters
+    #[command(subcommand)]
+    Site(sites::SiteCommand),
     /// Show the state of the backup, and the points to which the log can be restored
     ///
     /// The backup is continuous, and is configured in spec.backup. The positions are at most 30 s old.
@@ -346,6 +350,7 @@ fn administer(command: &AdminCommand) -> Result<String, PluginError> {
         AdminCommand::Restart(cluster) => change::restart(cluster),
         AdminCommand::Replace(replace) => replace.run(),
         AdminCommand::RotateCertificates(cluster) => change::rotate_ca(cluster),
+        AdminCommand::Site(command) => command.run(),
         AdminCommand::Backup(backup) => backup.run(),
         AdminCommand::Archives(archives) => archives.run(),
         AdminCommand::Restore(restore) => restore.run(),
@@ -365,7 +370,9 @@ fn status(args: &ClusterArgs) -> Result<String, PluginError> {
         "members": responses_by_pod(&responses),
     });
     let machines = machines::describe(&args.cluster.name, &object.status);
-    Ok(args.output.render(|| tables::status(&object, &responses) + &machines, &all))
+    Ok(args
+        .output
+        .render(|| tables::status(&object, &responses) + &sites::describe(&object) + &machines, &all))
 }
 
 /// The responses as JSON, by pod.

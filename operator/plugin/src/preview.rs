@@ -17,7 +17,7 @@ use synod_operator::crd::{DeclarationState, FieldClass, PaxosCluster, PendingCha
 use synod_operator::members::{job_declarations, report};
 use synod_operator::model::names::CONTAINER;
 use synod_operator::model::observation::Report;
-use synod_operator::plan::changes::{Review, review};
+use synod_operator::plan::changes::{Review, ReviewError, review};
 use synod_operator::validate::{Desired, Part, validate};
 use synod_operator::{build, manifests, status};
 
@@ -229,7 +229,13 @@ impl Effects {
         let id = id.ok_or_else(|| rejected(format!("no member of {} has a log", log.name)))?;
         let request = hex::encode(job_declarations(id, &next.spec).encode_to_vec());
         let (member, jobs) = parse_check(&run(&["admin", "check-spec"], &request)?)?;
-        self.add_review(review(next, desired, &member, &jobs, Timestamp::now()).map_err(rejected)?);
+        match review(next, desired, &member, &jobs, Timestamp::now()) {
+            Err(elsewhere @ ReviewError::NotPrimary(_)) => {
+                self.notes.push(elsewhere.to_string());
+                return Ok(());
+            }
+            reviewed => self.add_review(reviewed.map_err(rejected)?),
+        }
         if log.name != self.name {
             // A confirmation names the log, whose id is not known yet.
             self.pending.iter_mut().for_each(|change| change.confirmation = None);
@@ -268,6 +274,7 @@ impl Effects {
     }
 
     fn add_review(&mut self, review: Review) {
+        self.immediate.extend(review.new_sites.iter().map(|list| format!("sites: {list}")));
         self.immediate
             .extend(review.retention_differences.iter().map(|difference| format!("retention: {difference}")));
         let partial = review.jobs.partial_updates.iter();

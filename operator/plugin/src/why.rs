@@ -16,12 +16,13 @@ use synod_operator::crd::{
 const TROUBLESHOOTING_PAGE: &str = include_str!("../../../docs/operate/troubleshooting.md");
 
 /// The bad status of each condition and its effect, worst first.
-const PROBLEMS: [(ConditionType, &str, &str); 9] = [
+const PROBLEMS: [(ConditionType, &str, &str); 10] = [
     (ConditionType::Available, "False", "It accepts no appends"),
     (ConditionType::Stalled, "True", "The operator needs your help"),
     (ConditionType::Ready, "False", "It is not as desired"),
     (ConditionType::ChangesPending, "True", "A change of its spec could do harm, and waits"),
     (ConditionType::Degraded, "True", "Its fault tolerance is reduced"),
+    (ConditionType::SiteReady, "False", "It is out of step with the other sites"),
     (ConditionType::BackupReady, "False", "Its backup does not protect it"),
     (ConditionType::AccessReady, "False", "Remote access is not as specified"),
     (ConditionType::JobsReady, "False", "Its queues or schedules are not as specified"),

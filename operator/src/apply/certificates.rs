@@ -59,6 +59,7 @@ pub(super) async fn ensure(
     }
     let mounted = MountedCertificates::of(live.as_ref());
     let (ca, previous) = match stored {
+        None if is_site(desired, &observation.observed) => return Err(missing_ca(desired)),
         None => (create_ca(ctx, desired, &rotate).await?, None),
         Some(stored) => {
             let done = stored.secret.annotations().get(ANNOTATION_ROTATE).cloned().unwrap_or_default();
@@ -67,7 +68,7 @@ pub(super) async fn ensure(
                 is_renewal_due(&stored.ca.key_pair().certificate, to_offset_date_time(ctx.now()));
             // One rotation at a time: the members must complete the previous one first.
             let settled = mounted.bundle == split_bundle(&stored.ca.key_pair().certificate);
-            match (requested || is_expiring) && settled {
+            match (requested || is_expiring) && settled && may_rotate(desired) {
                 true => (rotate_ca(ctx, desired, &stored, &rotate).await?, Some(stored.ca)),
                 false => (stored.ca, stored.previous),
             }
@@ -82,6 +83,26 @@ pub(super) async fn ensure(
         ctx.invalidate_reads(&desired.name.namespace, &desired.name.name);
     }
     Ok(())
+}
+
+/// Whether the log has other sites, or this one has yet to join it. With a CA of its own it would reach none of them.
+fn is_site(desired: &Desired, observed: &Observed) -> bool {
+    inject!(SiteCreatesCa, return false);
+    desired.has_other_sites() || (desired.spec.sites.is_some() && observed.status.cluster_id.is_none())
+}
+
+fn missing_ca(desired: &Desired) -> Error {
+    Error::Secret {
+        secret: desired.name.ca_secret(),
+        why: "does not exist".into(),
+        hint: "all sites share one CA, so copy it from another site with `kubectl synod admin site ca`",
+    }
+}
+
+/// Only the primary site makes a new CA. The user copies that to the others.
+fn may_rotate(desired: &Desired) -> bool {
+    let record = desired.sites.as_ref().and_then(|sites| sites.recorded.as_ref());
+    !desired.has_other_sites() || record.is_some_and(|record| record.primary_uid == desired.name.uid)
 }
 
 /// Adopts a Secret if it is an orphan, and updates its labels and annotations. Its data may not be written for months.
@@ -189,7 +210,12 @@ fn slowest_rotation_progress(access: &Access, observed: &Observed, newest: &str)
         Access::Plain | Access::NotYet => return None,
     }
     let trusts = observed.pods.keys().map(|ordinal| observed.reports.get(ordinal).map(|r| r.trust));
-    trusts.min().unwrap_or(Some(Trust::Newest))
+    let remote =
+        observed.status.remote_members.iter().filter(|_| !mutant!(RotationIgnoresOtherSites)).map(|member| {
+            let (_, report) = observed.report_of(member.member_id.as_ref()?.parse().ok()?)?;
+            Some(report.trust)
+        });
+    trusts.chain(remote).min().unwrap_or(Some(Trust::Newest))
 }
 
 /// Whether the remote clients, if there are any, have had time to load a bundle with this CA.

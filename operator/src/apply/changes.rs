@@ -13,6 +13,8 @@ use crate::members::{
     placeholder_declarations,
 };
 use crate::model::names::ClusterId;
+use crate::model::observation::Observed;
+use crate::model::sites::PodRef;
 use crate::observe::Observation;
 use crate::plan::View;
 use crate::plan::changes::{JobReview, Review, declaration, declared_at, last_edit, review, uncertain_start};
@@ -93,6 +95,10 @@ async fn attempt(
         }
         return Synchronization::Applied(Applied::default());
     };
+    if !view.is_primary() {
+        follow_primary(observation);
+        return Synchronization::Applied(Applied::default());
+    }
     let leader = Leader { ctx, desired, observation, via, cluster };
     let (mut declarations, declared_at) = (job_declarations(cluster, &desired.spec), declared_at(object));
     declarations.declared_at = declared_at.map_or(0, |time| time.as_microsecond().unsigned_abs());
@@ -138,12 +144,21 @@ async fn attempt(
     Synchronization::Applied(Applied { changes, uncertain_start })
 }
 
+/// A site that is not the primary one applies nothing, and only takes over the limits that its members need.
+fn follow_primary(observation: &mut Observation) {
+    let Observed { sites, status, .. } = &mut observation.observed;
+    let Some(record) = &sites.record else { return };
+    status.jobs = None;
+    status.changes = Some(ChangesStatus { limits: record.limits.clone(), ..ChangesStatus::default() })
+        .filter(|changes| *changes != ChangesStatus::default());
+}
+
 /// The member that gets the requests.
 struct Leader<'a> {
     ctx: &'a Context,
     desired: &'a Desired,
     observation: &'a Observation,
-    via: u32,
+    via: PodRef,
     cluster: ClusterId,
 }
 
@@ -168,6 +183,7 @@ impl Leader<'_> {
         review.status.error = self.apply_placeholders(&mut review.jobs).await?;
         // Queues come before the retention, which might take their jobs.
         let mut applied = self.apply_jobs(&mut review.jobs).await?;
+        applied.extend(review.new_sites.take().map(|list| format!("sets the sites to {list}")));
         for retention in review.retention.drain(..) {
             self.send(MemberRequest::SetRetention(self.cluster, retention)).await?;
         }

@@ -5,19 +5,21 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::Api;
 use kube::api::{DeleteParams, PostParams, Preconditions};
 use serde_json::{Value, json};
+use synod_proto::admin::v1::SpecRecord;
 
 use crate::build;
 use crate::context::Context;
 use crate::context::budget_key;
 use crate::error::{Error, ignore_not_found};
-use crate::members::{MemberError, MemberRequest};
+use crate::members::{MemberError, MemberRequest, MemberResponse};
 use crate::model::names::{
     ANNOTATION_CLUSTER, ANNOTATION_MEMBER, ANNOTATION_VOLUME, ClusterId, LABEL_RETIRED, MemberId,
 };
 use crate::model::observation::{ObservedSet, UnboundPvc, Write};
 use crate::model::settings::Settings;
+use crate::model::sites::PodRef;
 use crate::observe::Observation;
-use crate::plan::{Change, Plan, PvcIdentity, RESTORE_ORDINAL, RoleLabel, Step};
+use crate::plan::{Change, Plan, PvcIdentity, RESTORE_ORDINAL, RoleLabel, Step, StopPermit};
 use crate::validate::Desired;
 
 use super::budget::{label_pod, update_counted_pods};
@@ -31,11 +33,29 @@ pub(super) async fn execute_step(
     plan: &Plan,
     step: &Step,
 ) -> Result<Outcome, Error> {
-    let (ctx, desired) = (applier.ctx, applier.desired);
-    let step_ctx = StepContext { ctx, desired, observation };
+    let step_ctx = StepContext { ctx: applier.ctx, desired: applier.desired, observation };
+    if let Some(permit) = plan.permit
+        && let Some(objection) = step_ctx.request_permit(permit).await?
+    {
+        return Ok(Outcome::Blocked(format!("waiting for the permit to stop a voter: {objection}")));
+    }
+    take_step(applier, &step_ctx, plan, step).await
+}
+
+async fn take_step(
+    applier: &mut Applier<'_>,
+    step_ctx: &StepContext<'_>,
+    plan: &Plan,
+    step: &Step,
+) -> Result<Outcome, Error> {
+    let StepContext { ctx, desired, .. } = *step_ctx;
     match step {
         Step::Scale { .. } | Step::Adopt { .. } | Step::RecordBootstrap { .. } | Step::ConfirmBootstrap => {}
-        Step::RecordRestore { .. } | Step::CompleteRestore { .. } => {}
+        Step::RecordRestore { .. }
+        | Step::CompleteRestore { .. }
+        | Step::JoinLog { .. }
+        | Step::RecordSites => {}
+        Step::PromoteSite { via, cluster, record } => step_ctx.put_record(*via, *cluster, record).await?,
         Step::Restore(request) => {
             step_ctx.send(RESTORE_ORDINAL, MemberRequest::Restore(request.clone())).await?
         }
@@ -44,7 +64,7 @@ pub(super) async fn execute_step(
             step_ctx.initialize(*cluster, members, targets).await?;
         }
         Step::SyncMetadata { labels, identities, budget } => {
-            return sync_metadata(applier, &step_ctx, labels, identities, budget.then_some(plan)).await;
+            return sync_metadata(applier, step_ctx, labels, identities, budget.then_some(plan)).await;
         }
         Step::RecreateSet => stateful_set::delete_for_recreation(ctx, desired, step_ctx.set()?).await?,
         Step::DeleteUnboundPvc(pvc) => step_ctx.delete_unbound_pvc(pvc).await?,
@@ -52,20 +72,18 @@ pub(super) async fn execute_step(
             stateful_set::set_fallback(ctx, desired, step_ctx.set()?, *enabled).await?
         }
         Step::Join { ordinal, cluster, digest } => {
-            step_ctx
-                .send(*ordinal, MemberRequest::Join { cluster: *cluster, digest: digest.clone() })
-                .await?;
+            step_ctx.send(*ordinal, MemberRequest::Join { cluster: *cluster, digest: digest.clone() }).await?
         }
         Step::AddLearner(change) => {
             let pod = desired.name.pod(change.ordinal);
             step_ctx.send(change.via, MemberRequest::AddLearner(change.clone(), pod)).await?;
         }
         Step::Promote(change) => return step_ctx.promote(change).await,
-        Step::DemoteVoter(change) => {
+        Step::DemoteVoter(change) | Step::DemoteDroppedVoter(change, _) => {
             step_ctx.send(change.via, MemberRequest::DemoteVoter(change.clone())).await?
         }
         Step::StopPod { ordinal, uid } => step_ctx.delete_pod(*ordinal, uid, false).await?,
-        Step::RemoveMember(change) => {
+        Step::RemoveMember(change) | Step::RemoveDroppedMember(change, _) => {
             step_ctx.send(change.via, MemberRequest::Remove(change.clone())).await?
         }
         &Step::ChangeSettings { via, cluster, version, settings } => {
@@ -85,7 +103,7 @@ pub(super) async fn execute_step(
         }
         Step::TakeLeadership { ordinal, member, cluster, .. } => {
             let request = MemberRequest::Transfer { cluster: *cluster, to: *member };
-            return step_ctx.send_or_wait(*ordinal, request, "the leadership").await;
+            return step_ctx.send_or_wait(PodRef::Own(*ordinal), request, "the leadership").await;
         }
         Step::Renew { ordinal, member, left } => {
             step_ctx.send(*ordinal, MemberRequest::Renew(*member, *left)).await?
@@ -165,14 +183,30 @@ impl StepContext<'_> {
     }
 
     /// Sends a member a request whose response has no content.
-    async fn send(&self, ordinal: u32, request: MemberRequest) -> Result<(), Error> {
-        let response = self.observation.send(self.ctx, self.desired, ordinal, request).await;
-        response.map(drop).map_err(|source| Error::Member { pod: self.desired.name.pod(ordinal), source })
+    async fn send(&self, pod: impl Into<PodRef>, request: MemberRequest) -> Result<(), Error> {
+        self.ask(pod.into(), request).await.map(drop)
+    }
+
+    async fn ask(&self, pod: PodRef, request: MemberRequest) -> Result<MemberResponse, Error> {
+        let response = self.observation.send(self.ctx, self.desired, pod, request).await;
+        response.map_err(|source| Error::Member { pod: self.desired.pod_name(pod), source })
+    }
+
+    async fn put_record(&self, via: PodRef, cluster: ClusterId, record: &SpecRecord) -> Result<(), Error> {
+        self.send(via, MemberRequest::PutRecord(cluster, record.clone())).await
+    }
+
+    /// Returns the objection, if the permit is not given.
+    async fn request_permit(&self, permit: StopPermit) -> Result<Option<String>, Error> {
+        match self.ask(permit.via, MemberRequest::RequestStopPermit(permit)).await? {
+            MemberResponse::Objection(objection) => Ok(Some(objection)),
+            _ => Ok(None),
+        }
     }
 
     /// As [`StepContext::send`], but a rejection is not treated as a stale plan, which would retry at once.
-    async fn send_or_wait(&self, ordinal: u32, request: MemberRequest, what: &str) -> Result<Outcome, Error> {
-        match self.send(ordinal, request).await {
+    async fn send_or_wait(&self, pod: PodRef, request: MemberRequest, what: &str) -> Result<Outcome, Error> {
+        match self.send(pod, request).await {
             Err(Error::Member { source: source @ MemberError::Rejected { .. }, pod }) => {
                 Ok(Outcome::Blocked(format!("{pod} does not accept {what}: {source}")))
             }

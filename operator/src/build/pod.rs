@@ -124,7 +124,8 @@ fn requested_grace_period(desired: &Desired) -> i64 {
 /// The pod's grace period in seconds. The leadership transfer runs while the application stops, and the last upload after that.
 fn grace_period(desired: &Desired) -> i64 {
     let upload = if desired.backup.is_some() { FINAL_UPLOAD_SECONDS } else { 0 };
-    requested_grace_period(desired).max(MIN_GRACE_PERIOD_SECONDS).saturating_add(upload)
+    let permit = if desired.has_other_sites() { sidecar::PERMIT_WAIT_SECONDS } else { 0 };
+    requested_grace_period(desired).max(MIN_GRACE_PERIOD_SECONDS).saturating_add(upload + permit)
 }
 
 /// The settings of the pod that the sidecar needs and the application can notice, each as a sentence that names the field.

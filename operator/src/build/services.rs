@@ -23,7 +23,8 @@ pub(super) fn config_map(desired: &Desired, size: u32) -> Object {
     // Each other name would cost DNS queries for ever. A member whose file lacks a new pod learns of it when that pod dials.
     let is_standby = desired.restore.as_ref().is_some_and(|source| source.standby);
     let count = if is_standby { size } else { size.max(desired.replicas) };
-    let hosts = (0..count).map(|o| format!("{}:{PORT_PEER}\n", desired.name.host(o)));
+    let hosts = (0..count).map(|ordinal| desired.name.host(ordinal)).chain(remote_hosts(desired));
+    let hosts = hosts.map(|host| format!("{host}:{PORT_PEER}\n"));
     let mut data = BTreeMap::from([("peers".to_owned(), hosts.collect::<String>())]);
     if let Some(rules) = &desired.access {
         data.insert(access::ACCESS_FILE.into(), access::access_file(&desired.name, rules).to_string());
@@ -42,6 +43,17 @@ pub(super) fn config_map(desired: &Desired, size: u32) -> Object {
     let map =
         ConfigMap { metadata: metadata(desired, &name, "config"), data: Some(data), ..ConfigMap::default() };
     Object::with_content_hash(Kind::ConfigMap, name, map)
+}
+
+/// The DNS names of the pods that are expected at the other sites.
+fn remote_hosts(desired: &Desired) -> Vec<String> {
+    let mut hosts = Vec::new();
+    for site in desired.sites.iter().flat_map(|sites| &sites.others) {
+        for domain in &site.domains {
+            hosts.extend(site.ordinals.iter().map(|ordinal| format!("{}.{domain}", site.name.pod(*ordinal))));
+        }
+    }
+    hosts
 }
 
 /// The headless Service, which gives every pod a DNS name as soon as it has an address: members must find
@@ -92,7 +104,11 @@ fn dns_rule() -> NetworkPolicyEgressRule {
     NetworkPolicyEgressRule { to: None, ports: Some(ports.collect()) }
 }
 
+/// `None` stands for any address: a selector cannot name the pods of another Kubernetes cluster.
 fn members(desired: &Desired) -> Option<Vec<NetworkPolicyPeer>> {
+    if desired.has_other_sites() {
+        return None;
+    }
     Some(vec![NetworkPolicyPeer { pod_selector: matching(selector(&desired.name)), ..Default::default() }])
 }
 
@@ -103,9 +119,10 @@ fn own_ingress(desired: &Desired) -> Vec<NetworkPolicyIngressRule> {
         pod_selector: matching([("app.kubernetes.io/name".into(), "synod-operator".into())].into()),
         ip_block: None,
     };
+    let operators = (!desired.has_other_sites()).then(|| vec![operator]);
     let mut rules = vec![
         NetworkPolicyIngressRule { from: members(desired), ports: tcp_ports([PORT_PEER]) },
-        NetworkPolicyIngressRule { from: Some(vec![operator]), ports: tcp_ports([PORT_ADMIN]) },
+        NetworkPolicyIngressRule { from: operators, ports: tcp_ports([PORT_ADMIN]) },
         NetworkPolicyIngressRule { from: None, ports: tcp_ports([PORT_HEALTH]) },
     ];
     rules.extend(desired.access.as_ref().and_then(access::ingress_rule));

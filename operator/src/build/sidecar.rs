@@ -2,8 +2,8 @@
 
 use k8s_openapi::api::core::v1::{
     ConfigMapVolumeSource, Container, ContainerPort, DownwardAPIVolumeSource, EmptyDirVolumeSource, EnvVar,
-    HTTPGetAction, Lifecycle, Probe, ResourceRequirements, SecretVolumeSource, SecurityContext, Volume,
-    VolumeMount,
+    HTTPGetAction, Lifecycle, LifecycleHandler, Probe, ResourceRequirements, SecretVolumeSource,
+    SecurityContext, Volume, VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
@@ -29,6 +29,8 @@ pub(super) const SOCKET_PATH: &str = "/run/synod/synod.sock";
 const ENDPOINT: &str = "unix:///run/synod/synod.sock";
 /// User and group id of the sidecar, which no distribution assigns.
 pub(crate) const UID: i64 = 65532;
+/// Seconds for which a terminating voter waits for the permit to stop.
+pub(super) const PERMIT_WAIT_SECONDS: i64 = 300;
 
 /// The parts of the spec that determine a pod.
 pub(super) struct PodInputs<'a> {
@@ -171,10 +173,18 @@ pub(super) fn container(desired: &Desired, parts: &PodInputs<'_>, taken_port_nam
         startup_probe: probe("/startupz", 1, 1800),
         readiness_probe: probe("/readyz", 2, 2),
         liveness_probe: probe("/livez", 10, 6),
-        lifecycle: Some(Lifecycle { pre_stop: hook(&["synod", "admin", "prestop"]), ..Lifecycle::default() }),
+        lifecycle: Some(Lifecycle { pre_stop: pre_stop_hook(desired), ..Lifecycle::default() }),
         security_context: Some(security_context),
         ..Container::default()
     }
+}
+
+/// No disruption budget spans sites, so their voters wait for the log's permit. docs: design/sites.md, "The permit to stop".
+fn pre_stop_hook(desired: &Desired) -> Option<LifecycleHandler> {
+    if desired.has_other_sites() && !mutant!(VoterStopsWithoutPermit) {
+        return hook(&["synod", "admin", "prestop", &format!("--await-permit={PERMIT_WAIT_SECONDS}s")]);
+    }
+    hook(&["synod", "admin", "prestop"])
 }
 
 fn environment(desired: &Desired, parts: &PodInputs) -> Vec<EnvVar> {
@@ -222,8 +232,9 @@ fn environment(desired: &Desired, parts: &PodInputs) -> Vec<EnvVar> {
 
 /// The arguments for `synod run`.
 fn arguments(desired: &Desired, tls: &Tls) -> Vec<String> {
-    let name = &desired.name;
-    let host = format!("$(POD_NAME).{}.{}.svc.{}", name.peer_service(), name.namespace, name.domain);
+    let of_site = desired.sites.as_ref().and_then(|sites| sites.own_domain.clone());
+    let domain = of_site.filter(|_| desired.has_other_sites()).unwrap_or_else(|| desired.name.client_host());
+    let host = format!("$(POD_NAME).{domain}");
     let mut arguments: Vec<String> = vec![
         "run".into(),
         "--data-dir=/data".into(),

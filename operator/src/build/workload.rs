@@ -47,6 +47,7 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>
         leader: _,                                       // used by the plan
         backup: _,                                       // validated into `desired.backup`
         restore_from: _,                                 // validated into `desired.restore`
+        sites: _,                                        // validated into `desired.sites`
         resources,
         service: _,
         network_policy: _,

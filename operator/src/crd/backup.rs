@@ -20,6 +20,11 @@ pub struct Backup {
     ))]
     pub url: String,
 
+    /// The NAME in the archive's path; by default that of this PaxosCluster. All sites of a log need the same one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(max = 40), extend("pattern" = "^[a-z]([-a-z0-9]*[a-z0-9])?$"))]
+    pub name: Option<String>,
+
     /// How the members reach the store.
     #[serde(flatten)]
     pub access: StoreAccess,
@@ -45,6 +50,15 @@ pub struct Backup {
     /// trimmed when a disk is nearly full, which leaves a gap in the archive.
     #[serde(default)]
     pub when_behind: WhenBehind,
+}
+
+impl Backup {
+    /// Whether both lead to the same archive. `own` is the name of the PaxosCluster.
+    pub fn is_same_archive(&self, other: &Backup, own: &str) -> bool {
+        self.url.trim_end_matches('/') == other.url.trim_end_matches('/')
+            && (self.access.endpoint == other.access.endpoint || mutant!(PinIgnoresEndpoint))
+            && self.name.as_deref().unwrap_or(own) == other.name.as_deref().unwrap_or(own)
+    }
 }
 
 /// The default of `backup.interval`.

@@ -41,7 +41,7 @@ const CLASSES: &[(&str, &str, FieldClass)] = &[
     ("access.grants.subjects", "issuer subject", Reversible),
     ("access.issuers", "name issuer audience jwksUrl caBundle", Reversible),
     ("backup", "url endpoint region virtualHosted kmsKeyId disableChecksums", Reversible),
-    ("backup", "interval whenBehind", Reversible),
+    ("backup", "name interval whenBehind", Reversible),
     ("backup.ca", "secretName", Reversible),
     ("backup.credentials", "secretName", Reversible),
     ("backup.encryption", "secretName", Reversible),
@@ -82,6 +82,8 @@ const CLASSES: &[(&str, &str, FieldClass)] = &[
     ("queues.start", "at queue", Confirmed),
     ("restoreFrom", "clusterId branch standby", Confirmed),
     ("restoreFrom.until", "index time", Confirmed),
+    ("sites", "logId", Confirmed),
+    ("sites.list", "name voters domain", Confirmed),
     ("queues", "orderBy", Immutable),
 ];
 

@@ -22,6 +22,7 @@ mod raw;
 mod recovery;
 mod retention;
 mod sidecar;
+mod sites;
 mod socket;
 mod status;
 mod storage;
@@ -54,6 +55,7 @@ pub use recovery::{
 };
 pub use retention::{Keep, Retention, RetentionRule, RetentionStatus};
 pub use sidecar::{Scrub, Sidecar};
+pub use sites::{Site, SiteRecord, Sites, describe_sites};
 pub use socket::{Socket, Tracing};
 pub use status::{
     BlockedScaleDown, BootstrapMember, BootstrapStatus, Condition, ConditionType, InitialSettings,
@@ -119,6 +121,8 @@ pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, Wh
     ),
     validation = Rule::new("!has(oldSelf.spec.backup) || (self.spec.replicas > 0 && oldSelf.spec.replicas > 0) \
                         || (has(self.spec.backup) && self.spec.backup.url == oldSelf.spec.backup.url \
+                        && has(self.spec.backup.name) == has(oldSelf.spec.backup.name) \
+                        && (!has(self.spec.backup.name) || self.spec.backup.name == oldSelf.spec.backup.name) \
                         && has(self.spec.backup.endpoint) == has(oldSelf.spec.backup.endpoint) \
                         && (!has(self.spec.backup.endpoint) || self.spec.backup.endpoint == oldSelf.spec.backup.endpoint))").message(
         "the backup cannot be moved or removed while the cluster is hibernated, because the members must record that in the \
@@ -227,6 +231,11 @@ pub struct PaxosClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_from: Option<RestoreFrom>,
 
+    /// Makes this PaxosCluster one of several sites of an existing log, which may be in other Kubernetes clusters. A site
+    /// never creates or restores a log. The pods restart one at a time when the log gets a second site, and when it loses it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sites: Option<Sites>,
+
     /// CPU and memory of the sidecar.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "raw::resources_schema")]
@@ -306,6 +315,7 @@ impl Default for PaxosClusterSpec {
             schedules: Vec::new(),
             backup: None,
             restore_from: None,
+            sites: None,
             resources: None,
             service: None,
             network_policy: None,

@@ -11,7 +11,7 @@ use strum::{IntoStaticStr, VariantArray};
 
 use super::{
     AccessStatus, BackupStatus, ChangesStatus, Demotion, HistoryStatus, JobsStatus, MachinesStatus,
-    RestoreStatus, RetentionStatus,
+    RestoreStatus, RetentionStatus, SiteRecord,
 };
 
 /// The observed state of a cluster.
@@ -59,6 +59,14 @@ pub struct PaxosClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<MemberStatus>,
 
+    /// The sites of the log, if it has any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sites: Option<SiteRecord>,
+
+    /// The members at the other sites.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remote_members: Vec<MemberStatus>,
+
     /// PVCs with this cluster's names that no member uses. They may contain a copy of the log.
     #[serde(default, rename = "leftoverPVCs", skip_serializing_if = "Vec::is_empty")]
     pub leftover_pvcs: Vec<LeftoverPvc>,
@@ -81,7 +89,7 @@ pub struct PaxosClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked_scale_down: Option<BlockedScaleDown>,
 
-    /// Number of members that vote.
+    /// Number of members that vote, at all sites.
     #[serde(default)]
     pub voters: i32,
 
@@ -272,6 +280,8 @@ pub enum OperationType {
     Bootstrap,
     /// The log is being created from an archive.
     Restore,
+    /// The site is joining an existing log.
+    Join,
     /// Hibernated or deleted pods are started again.
     Wake,
     /// The pods are being deleted; the volumes are kept.
@@ -396,6 +406,10 @@ pub enum ConditionType {
     ChangesPending,
     /// A quorum would remain after the loss of any one zone. The condition is absent without zones.
     ZoneRedundant,
+    /// This site is in the log's list, agrees with the primary site, and reaches the others. The condition is absent without sites.
+    SiteReady,
+    /// A quorum would remain after the loss of any one site. The condition is absent without other sites.
+    SiteRedundant,
     /// Another operator also watches the namespace. The condition is absent otherwise.
     Contested,
 }
@@ -556,6 +570,18 @@ pub enum Reason {
     RestoreBlocked,
     /// The log was created from an archive.
     Restored,
+    /// The site is joining its log.
+    Joining,
+    /// The log's list of sites lacks this one.
+    NotListed,
+    /// The operator does not reach the members of another site.
+    SiteUnreachable,
+    /// The spec differs from what is in force at all sites.
+    SpecDiffers,
+    /// The voters outside one site are no quorum.
+    VotersShareSite,
+    /// Two working voters are not connected to each other.
+    LinkMissing,
     /// Nothing blocks the operator.
     NotStalled,
     /// Nothing is due.

@@ -1,7 +1,9 @@
 //! The operator's credentials for the members of a cluster.
 
 use super::{Credentials, Target};
+use crate::model::names::ClusterName;
 use crate::model::observation::{ObservedPod, Trust};
+use crate::model::sites::RemotePod;
 use crate::tls::CertifiedKey;
 use crate::validate::Desired;
 
@@ -40,6 +42,22 @@ pub fn target(
     access: &Access,
     trust: Trust,
 ) -> Option<Target> {
+    target_at(&desired.name, ordinal, pod.ip.clone()?, access, trust)
+}
+
+/// As [`target`], for a pod at another site.
+pub(crate) fn remote_target(
+    desired: &Desired,
+    pod: RemotePod,
+    access: &Access,
+    trust: Trust,
+) -> Option<Target> {
+    let site = desired.sites.as_ref()?.others.get(pod.site)?;
+    let address = format!("{}.{}", site.name.pod(pod.ordinal), site.domains.first()?);
+    target_at(&site.name, pod.ordinal, address, access, trust)
+}
+
+fn target_at(name: &ClusterName, ordinal: u32, ip: String, access: &Access, trust: Trust) -> Option<Target> {
     let credentials = match access {
         Access::Tls(candidates) => {
             let candidate = candidates.iter().find(|w| w.trust == trust).or(candidates.first())?;
@@ -48,11 +66,5 @@ pub fn target(
         Access::Plain => None,
         Access::NotYet => return None,
     };
-    let name = &desired.name;
-    Some(Target {
-        pod: name.pod(ordinal),
-        ip: pod.ip.clone()?,
-        host: name.verified_host(ordinal),
-        credentials,
-    })
+    Some(Target { pod: name.pod(ordinal), ip, host: name.verified_host(ordinal), credentials })
 }

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use synod_proto::admin::v1::{
     ChangeRequest, GenesisMember, InitializeRequest, InspectVolumeRequest, JobDeclarationResults,
     JobDeclarations, JoinRequest, PlanRecoveryRequest, PlanRecoveryResponse, RecoverRequest, RenewRequest,
-    SpecRecord, TransferLeaderRequest,
+    SpecRecord, StopPermitRequest, TransferLeaderRequest,
 };
 use synod_proto::v1::{Failure, ListMachinesRequest, ListMachinesResponse, Reason, Resource, StatusRequest};
 
@@ -25,9 +25,10 @@ use crate::model::backup::{ArchiveListing, ArchiveLocation, BackupReport, Forced
 use crate::model::names::{ClusterId, MemberId, PORT_ADMIN};
 use crate::model::observation::{Report, VolumeReport};
 use crate::model::settings::{RetentionSettings, Settings, Tiering};
-use crate::plan::Change;
+use crate::plan::{Change, StopPermit};
 use crate::tls::CertifiedKey;
 
+pub(crate) use access::remote_target;
 pub use access::{Access, MemberAccess, target};
 pub use convert::report;
 pub use jobs::job_declarations;
@@ -66,7 +67,7 @@ pub struct Credentials {
 pub struct Target {
     /// Name of the pod.
     pub pod: String,
-    /// The pod's address.
+    /// The pod's address, or its DNS name if it is at another site.
     pub ip: String,
     /// The host name that its certificate must contain.
     pub host: String,
@@ -158,6 +159,8 @@ pub enum MemberRequest {
         /// The new log's id.
         new: ClusterId,
     },
+    /// Asks whether a voter may stop now.
+    RequestStopPermit(StopPermit),
     /// Requests the content of its volume.
     InspectVolume,
     /// Requests the state machines and their replicas.
@@ -201,6 +204,8 @@ pub enum MemberResponse {
     Jobs(JobDeclarationResults),
     /// The state machines and their replicas.
     Machines(ListMachinesResponse),
+    /// Why a voter may not stop now.
+    Objection(String),
     /// The request succeeded.
     Done,
 }
@@ -326,6 +331,26 @@ async fn list_machines(mut client: AdminClient) -> Result<MemberResponse, Member
     Ok(MemberResponse::Machines(response.map_err(rpc_error("ListMachines"))?.into_inner()))
 }
 
+async fn request_stop_permit(
+    mut client: AdminClient,
+    permit: StopPermit,
+) -> Result<MemberResponse, MemberError> {
+    let request = StopPermitRequest {
+        cluster_id: convert::cluster_id_bytes(permit.cluster).into(),
+        member: permit.member.0,
+        requires_all: permit.requires_all,
+    };
+    let response = client.request_stop_permit(with_timeout(request, CHANGE_TIMEOUT)).await;
+    let objection = response.map_err(rpc_error("RequestStopPermit"))?.into_inner().objection;
+    Ok(if objection.is_empty() { MemberResponse::Done } else { MemberResponse::Objection(objection) })
+}
+
+async fn join(mut client: AdminClient, cluster: ClusterId, digest: Vec<u8>) -> Result<(), MemberError> {
+    let request =
+        JoinRequest { cluster_id: convert::cluster_id_bytes(cluster).into(), genesis_digest: digest.into() };
+    client.join(with_timeout(request, STATUS_TIMEOUT)).await.map(drop).map_err(rpc_error("Join"))
+}
+
 async fn transfer(mut client: AdminClient, request: TransferLeaderRequest) -> Result<(), MemberError> {
     let request = with_timeout(request, TRANSFER_TIMEOUT);
     client.transfer_leader(request).await.map(drop).map_err(rpc_error("TransferLeader"))
@@ -352,6 +377,7 @@ async fn dispatch(
         MemberRequest::Status => return status(client, target).await,
         MemberRequest::InspectVolume => return inspect_volume(client).await,
         MemberRequest::ListMachines => return list_machines(client).await,
+        MemberRequest::RequestStopPermit(permit) => return request_stop_permit(client, permit).await,
         MemberRequest::BackupStatus => return backup::status(channel).await.map(MemberResponse::Backup),
         MemberRequest::ListArchives(at) => {
             return backup::list(channel, &at).await.map(MemberResponse::Archives);
@@ -364,10 +390,7 @@ async fn dispatch(
             let request = with_timeout(initialize_request(cluster, members, &settings), CHANGE_TIMEOUT);
             client.initialize(request).await.map_err(rpc_error("Initialize"))?;
         }
-        MemberRequest::Join { cluster, digest } => {
-            let request = JoinRequest { cluster_id: bytes(cluster).into(), genesis_digest: digest.into() };
-            client.join(with_timeout(request, STATUS_TIMEOUT)).await.map_err(rpc_error("Join"))?;
-        }
+        MemberRequest::Join { cluster, digest } => join(client, cluster, digest).await?,
         MemberRequest::AddLearner(change, pod) => {
             let request = with_timeout(change_request(&change, pod), CHANGE_TIMEOUT);
             client.add_learner(request).await.map_err(rpc_error("AddLearner"))?;

@@ -6,3 +6,4 @@ pub mod observation;
 pub mod publication;
 pub mod rejection;
 pub mod settings;
+pub mod sites;

@@ -89,6 +89,8 @@ pub const ANNOTATION_SUCCESSOR: &str = "synod.dev/successor";
 pub const ANNOTATION_FORCE_TAKEOVER: &str = "synod.dev/force-takeover";
 /// On a PaxosCluster: `NEW-CLUSTER-ID/undo` or `NEW-CLUSTER-ID/skip-unreadable` lets that restore bring erased streams back.
 pub const ANNOTATION_ERASURES: &str = "synod.dev/erasures";
+/// Annotation of a PaxosCluster, whose value must be `status.sites.term`: make this site the primary one.
+pub const ANNOTATION_PROMOTE_SITE: &str = "synod.dev/promote-site";
 /// On the StatefulSet: the first version that can read the volumes. It stays the same across rolling upgrades.
 pub const ANNOTATION_DATA_VERSION: &str = "synod.dev/data-version";
 /// Its value for the members of this version.
@@ -247,6 +249,11 @@ impl ClusterName {
         format!("{}.{}.{}.svc.{}", self.pod(ordinal), self.peer_service(), self.namespace, self.domain)
     }
 
+    /// The names of another site of the same log, as far as they are known outside its Kubernetes cluster.
+    pub fn of_site(&self, site: &str) -> ClusterName {
+        ClusterName { name: site.to_owned(), uid: String::new(), ..self.clone() }
+    }
+
     /// The name that the operator expects in a pod's certificate. It does not include the domain
     /// of the Kubernetes cluster.
     pub fn verified_host(&self, ordinal: u32) -> String {
@@ -272,6 +279,11 @@ impl ClusterName {
     pub fn selector(&self) -> String {
         format!("{LABEL_CLUSTER}={}", self.name)
     }
+}
+
+/// The name of the PaxosCluster that a pod belongs to.
+pub fn site_of_pod(pod: &str) -> &str {
+    pod.rsplit_once('-').map_or(pod, |(site, _)| site)
 }
 
 /// Parses `0` to `9999` without leading zeros.

@@ -18,6 +18,7 @@ use crate::crd::PaxosClusterStatus;
 use crate::model::backup::{ArchiveListings, BackupReport};
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::settings::{Policy, Tiering, VersionedSettings};
+use crate::model::sites::{ObservedSites, PodRef};
 
 /// Everything that one reconcile knows.
 #[derive(Clone, Debug, PartialEq)]
@@ -65,7 +66,9 @@ pub struct Observed {
     pub volumes: BTreeMap<u32, VolumeReport>,
     /// The members' reports, by ordinal.
     pub reports: BTreeMap<u32, Report>,
-    /// Their reports on backup and restore, by ordinal; empty for a cluster with neither.
+    /// The other sites of the log.
+    pub sites: ObservedSites,
+    /// The members' reports on backup and restore, by ordinal; empty for a cluster with neither.
     pub backups: BTreeMap<u32, BackupReport>,
     /// The archives that decide how a new log is created.
     pub archives: ArchiveListings,
@@ -110,6 +113,33 @@ pub struct Observed {
 }
 
 impl Observed {
+    /// The reports from all sites, those of this one first.
+    pub fn all_reports(&self) -> impl Iterator<Item = (PodRef, &Report)> + Clone {
+        let own = self.reports.iter().map(|(ordinal, report)| (PodRef::Own(*ordinal), report));
+        own.chain(self.sites.members.iter().map(|(pod, member)| (PodRef::Remote(*pod), &member.report)))
+    }
+
+    /// The report of a member at any site, with its pod.
+    pub fn report_of(&self, member: MemberId) -> Option<(PodRef, &Report)> {
+        self.all_reports().find(|(_, report)| report.member == member)
+    }
+
+    /// The backup report from a pod at any site.
+    pub(crate) fn backup_at(&self, pod: PodRef) -> Option<&BackupReport> {
+        match pod {
+            PodRef::Own(ordinal) => self.backups.get(&ordinal),
+            PodRef::Remote(pod) => self.sites.members.get(&pod)?.backup.as_ref(),
+        }
+    }
+
+    /// The content of the volume of a member at any site.
+    pub(crate) fn volume_of(&self, member: MemberId) -> Option<VolumeReport> {
+        match self.report_of(member)?.0 {
+            PodRef::Own(ordinal) => self.volumes.get(&ordinal).copied(),
+            PodRef::Remote(pod) => self.sites.members.get(&pod)?.volume,
+        }
+    }
+
     /// Whether more than one disruption budget selects a pod, so that Kubernetes refuses to evict it.
     pub(crate) fn has_several_budgets(&self, ordinal: u32) -> bool {
         let count =

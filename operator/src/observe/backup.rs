@@ -6,6 +6,7 @@ use super::Observation;
 use crate::context::Context;
 use crate::members::{MemberRequest, MemberResponse};
 use crate::model::backup::{ArchiveListing, ArchiveListings, ArchiveLocation, BackupProblem};
+use crate::model::sites::PodRef;
 use crate::plan::{RESTORE_ORDINAL, View};
 use crate::validate::Desired;
 
@@ -26,12 +27,25 @@ impl Observation {
             };
             let reports = join_all(this.observed.reports.keys().copied().map(query)).await;
             self.observed.backups = reports.into_iter().flatten().collect();
+            self.add_remote_backup(ctx, desired).await;
         }
         let [own, source] = View::new(desired, &self.observed).directories_to_list().map(|directory| {
             OptionFuture::from(directory.map(|at| self.list_archives(ctx, desired, RESTORE_ORDINAL, at)))
         });
         let (own, source) = join(own, source).await;
         self.observed.archives = ArchiveListings { own, source };
+    }
+
+    /// Adds the backup report of a leader at another site.
+    async fn add_remote_backup(&mut self, ctx: &Context, desired: &Desired) {
+        let Some((leader @ PodRef::Remote(pod), _)) = View::new(desired, &self.observed).leader else {
+            return;
+        };
+        if let Ok(MemberResponse::Backup(report)) =
+            self.send(ctx, desired, leader, MemberRequest::BackupStatus).await
+        {
+            self.observed.sites.members.entry(pod).and_modify(|member| member.backup = Some(*report));
+        }
     }
 
     /// Has the member at an ordinal list a directory: the operator itself has no access to any store.

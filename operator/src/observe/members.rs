@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures::future::join_all;
 
 use crate::context::Context;
-use crate::members::{Access, target};
+use crate::members::{Access, Target, target};
 use crate::members::{MemberError, MemberRequest, MemberResponse};
 use crate::model::observation::{ObservedPod, Report, Trust};
 use crate::validate::Desired;
@@ -26,7 +26,7 @@ pub(super) async fn query_all(
     access: &Access,
 ) -> StatusReports {
     let requests = pods.iter().map(|(ordinal, pod)| async move {
-        (*ordinal, query_member(ctx, desired, *ordinal, pod, access).await)
+        (*ordinal, query_member(ctx, access, |trust| target(desired, *ordinal, pod, access, trust)).await)
     });
     let mut responses = StatusReports::default();
     for (ordinal, response) in join_all(requests).await {
@@ -48,12 +48,10 @@ pub(super) async fn query_all(
 }
 
 /// Queries one member, trying each set of credentials in turn. The error is `None` if it has no address yet.
-async fn query_member(
+pub(super) async fn query_member(
     ctx: &Context,
-    desired: &Desired,
-    ordinal: u32,
-    pod: &ObservedPod,
     access: &Access,
+    target: impl Fn(Trust) -> Option<Target>,
 ) -> Result<Report, Option<MemberError>> {
     let trusts: Vec<Trust> = match access {
         Access::Tls(candidates) => candidates.iter().map(|w| w.trust).collect(),
@@ -61,7 +59,7 @@ async fn query_member(
     };
     let mut last = None;
     for trust in trusts {
-        let Some(target) = target(desired, ordinal, pod, access, trust) else { break };
+        let Some(target) = target(trust) else { break };
         last = Some(match ctx.members.send(&target, MemberRequest::Status).await {
             Ok(MemberResponse::Report(report)) => return Ok(Report { trust, ..*report }),
             Ok(_) => MemberError::Malformed("it is not a status report".to_owned()),

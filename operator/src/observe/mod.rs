@@ -13,16 +13,18 @@ mod objects;
 pub(crate) mod ownership;
 mod placement;
 mod secrets;
+mod sites;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::{Api, ResourceExt};
 
 use crate::context::{Candidate, ClusterObjects, Context, budget_key, stateful_set_key, status_of};
 use crate::crd::PaxosCluster;
-use crate::members::{Access, MemberError, MemberRequest, MemberResponse, target};
+use crate::members::{Access, MemberError, MemberRequest, MemberResponse, remote_target, target};
 use crate::model::names::{
     ANNOTATION_CONFIRM_RESTORE, ANNOTATION_ERASURES, ANNOTATION_FORCE_TAKEOVER, ANNOTATION_IGNORE_ARCHIVE,
     ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER, MemberId,
@@ -31,6 +33,7 @@ use crate::model::observation::{
     Observed, ObservedNode, ObservedPod, ObservedPvc, ObservedSet, Report, Write,
 };
 use crate::model::rejection::Rejection;
+use crate::model::sites::PodRef;
 use crate::plan::{self, BlockerKind};
 use crate::validate::Desired;
 use ownership::is_orphan;
@@ -54,21 +57,26 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// Sends a request to the member at an ordinal, with the credentials that it accepted in this reconcile.
+    /// Sends a request to the member in a pod, with the credentials that it accepted in this reconcile.
     pub(crate) async fn send(
         &self,
         ctx: &Context,
         desired: &Desired,
-        ordinal: u32,
+        pod: impl Into<PodRef>,
         request: MemberRequest,
     ) -> Result<MemberResponse, MemberError> {
-        let trust = self.observed.reports.get(&ordinal).map(|report| report.trust).unwrap_or_default();
-        match self
-            .observed
-            .pods
-            .get(&ordinal)
-            .and_then(|pod| target(desired, ordinal, pod, &self.access, trust))
-        {
+        let pod = pod.into();
+        let reported = self.observed.all_reports().find(|(other, _)| *other == pod);
+        let trust = reported.map(|(_, report)| report.trust).unwrap_or_default();
+        let found = match pod {
+            PodRef::Own(ordinal) => self
+                .observed
+                .pods
+                .get(&ordinal)
+                .and_then(|pod| target(desired, ordinal, pod, &self.access, trust)),
+            PodRef::Remote(pod) => remote_target(desired, pod, &self.access, trust),
+        };
+        match found {
             Some(target) => ctx.members.send(&target, request).await,
             None => Err(MemberError::Malformed("it no longer has an address".into())),
         }
@@ -77,6 +85,17 @@ impl Observation {
 
 /// Combines a cluster's objects with the members' reports. An unreachable member is an observation, not an error.
 pub async fn observe(
+    ctx: &Context,
+    cluster: &PaxosCluster,
+    desired: &Desired,
+    cluster_objects: ClusterObjects,
+) -> Observation {
+    let mut observation = observe_own_site(ctx, cluster, desired, cluster_objects).await;
+    observation.add_sites(ctx, cluster, desired).await;
+    observation
+}
+
+async fn observe_own_site(
     ctx: &Context,
     cluster: &PaxosCluster,
     desired: &Desired,
@@ -100,8 +119,7 @@ pub async fn observe(
     let StatusReports { reports, unreachable, disk_full } = query_all(ctx, desired, &pods, &access).await;
     let failed_creates = pod_creation_failures(ctx, name, set.as_ref(), pods.len()).await;
     add_warnings(ctx, name, &mut pods, &pvcs).await;
-    let needs_nodes = is_any_unreachable(set.as_ref(), &pods, &reports);
-    let nodes = if needs_nodes { list_nodes(ctx, &pods, has_lost_member(cluster)).await } else { None };
+    let nodes = list_nodes_if_needed(ctx, cluster, set.as_ref(), &pods, &reports).await;
     mark_stranded(ctx, &mut pvcs, &reports, nodes.as_deref()).await;
     let annotation = |key: &str| cluster.annotations().get(key);
     let mut observed = Observed {
@@ -127,6 +145,7 @@ pub async fn observe(
         unbound_pvcs,
         volumes: BTreeMap::new(),
         reports,
+        sites: Default::default(),
         backups: BTreeMap::new(),
         archives: Default::default(),
         machines: None,
@@ -152,15 +171,18 @@ pub async fn observe(
     Observation { observed, set_hash, access, rejections }
 }
 
-/// Whether a member has not reported, or the node of a pod is unreachable.
-fn is_any_unreachable(
+/// Lists the nodes if a member has not reported, or the node of a pod is unreachable.
+async fn list_nodes_if_needed(
+    ctx: &Context,
+    cluster: &PaxosCluster,
     set: Option<&ObservedSet>,
     pods: &BTreeMap<u32, ObservedPod>,
     reports: &BTreeMap<u32, Report>,
-) -> bool {
+) -> Option<Arc<BTreeMap<String, ObservedNode>>> {
     let replicas = set.map_or(0, |set| set.replicas);
     let lacks_report = (0..replicas).any(|ordinal| !reports.contains_key(&ordinal));
-    lacks_report || pods.values().any(|pod| pod.node_unreachable)
+    let is_needed = lacks_report || pods.values().any(|pod| pod.node_unreachable);
+    if is_needed { list_nodes(ctx, pods, has_lost_member(cluster)).await } else { None }
 }
 
 /// Marks the stranded PVCs among those whose members have not reported.

@@ -64,6 +64,14 @@ pub enum BlockerKind {
     StoreUnavailable,
     /// An archive cannot be listed or restored until a user acts.
     RestoreBlocked,
+    /// The members of the other sites, or the log's record of them, cannot be reached.
+    SiteUnreachable,
+    /// The log's list of sites lacks this one.
+    NotListed,
+    /// The spec of this site differs from the log.
+    SpecDiffers,
+    /// Another site has to get its voters first.
+    VotersMissing,
 }
 
 impl BlockerKind {
@@ -124,6 +132,7 @@ impl Blocker {
     pub(super) fn allows_later_phases(&self, overdue: bool) -> bool {
         match self.kind {
             BlockerKind::Rejected | BlockerKind::RestartBlocked | BlockerKind::ApplicationNotReady => true,
+            BlockerKind::SpecDiffers | BlockerKind::VotersMissing => true,
             BlockerKind::ChangePending | BlockerKind::Retiring | BlockerKind::ForeignDisks => false,
             _ => overdue,
         }

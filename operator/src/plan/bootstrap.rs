@@ -11,7 +11,7 @@ use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{MemberState, Report};
 use crate::validate::Part;
 
-use super::{Blocker, BlockerKind, Decision, Step, View, majority, restore, size};
+use super::{Blocker, BlockerKind, Decision, Step, View, majority, restore, sites, size};
 
 /// The next step in bootstrapping the cluster.
 pub(super) fn decide(view: &View<'_>) -> Decision {
@@ -30,6 +30,11 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
             None,
         );
     }
+    // Without pods and volumes there is no log to adopt, so a site starts no pod until it has found its log.
+    let is_empty = view.size() == 0 && observed.pods.is_empty() && observed.pvcs.is_empty();
+    if must_join(view) && view.cluster.is_none() && is_empty {
+        return sites::join(view);
+    }
     match size::decide(view) {
         Decision::Idle => {}
         other => return other,
@@ -38,6 +43,12 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
         None => adopt_or_record(view),
         Some(cluster) => complete_bootstrap(view, cluster),
     }
+}
+
+/// Whether this is a site, which never creates a log: one with empty volumes would otherwise start a second one.
+fn must_join(view: &View<'_>) -> bool {
+    inject!(SiteCreatesLog, return false);
+    view.desired.spec.sites.is_some() || view.desired.sites.is_some()
 }
 
 /// The logs that the PVCs' annotations or the members' reports name.
@@ -94,6 +105,9 @@ fn adopt_or_record(view: &View<'_>) -> Decision {
             let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: false };
             return Decision::step(step, OperationType::Bootstrap, *ordinal);
         }
+    }
+    if must_join(view) {
+        return sites::join(view);
     }
     if view.desired.is_invalid(Part::Settings) {
         return Decision::Wait(
@@ -265,6 +279,9 @@ fn resume_adopted(view: &View<'_>, cluster: ClusterId) -> Decision {
     let observed = view.observed;
     if view.leader.is_some() {
         return act(Step::ConfirmBootstrap);
+    }
+    if must_join(view) {
+        return Decision::Idle;
     }
     if observed.reports.values().any(|report| report.cluster == Some(cluster)) {
         inject!(BootstrapListNotRecovered, return Decision::Idle);

@@ -17,6 +17,7 @@ use super::{BlockerKind, Change, Decision, Operation, Step, View, majority, oper
 use crate::crd::OperationType;
 use crate::model::names::MemberId;
 use crate::model::observation::ObservedPod;
+use crate::model::sites::PodRef;
 
 /// Seconds without a leader after which a member that has left with its pod may be what the others lack.
 const LEADERLESS_SECONDS: i64 = 30;
@@ -52,7 +53,7 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
 
 /// Takes the vote of a member that stays. Below the format level for that, it is removed, and rejoins as a learner.
 pub(super) fn take_vote(view: &View<'_>, member: MemberId, ordinal: u32) -> Decision {
-    let kind = OperationType::Replace;
+    let kind = if view.desired.has_other_sites() { OperationType::Shrink } else { OperationType::Replace };
     prepare(view, member, ordinal, kind).unwrap_or_else(|| match view.can_demote() {
         true => propose(view, "demote", Step::DemoteVoter, member, ordinal, kind),
         false => propose(view, "remove", Step::RemoveMember, member, ordinal, kind),
@@ -86,9 +87,16 @@ fn prepare(view: &View<'_>, member: MemberId, ordinal: u32, kind: OperationType)
         return wait(BlockerKind::NoLeader, "a leader is being elected".into());
     };
     debug_assert!(view.is_configured(member), "only a configured member can leave");
+    // A voter that is down may only be restarting, so a drain during a move must not hasten its end. A lost one is replaced.
+    let is_vote_moving =
+        kind == OperationType::Shrink && view.is_voter(member) && view.desired.has_other_sites();
+    if is_vote_moving && let Some(blocker) = view.missing_voters_blocker(&view.desired.name.name) {
+        return wait(blocker.kind, blocker.message);
+    }
     if view.is_voter(member) && !view.has_quorum_without(member) {
         let hint = match view.voters().len() {
             3.. => "",
+            _ if view.desired.has_other_sites() => ": raise the voters in spec.sites",
             // More voters are requested already.
             _ if view.desired.voters() >= 3 => "",
             _ if view.desired.max_voters < 3 => ": raise spec.maxVoters and spec.replicas",
@@ -97,7 +105,7 @@ fn prepare(view: &View<'_>, member: MemberId, ordinal: u32, kind: OperationType)
         let why = format!("without {pod} the remaining voters would have no live quorum{hint}");
         return wait(BlockerKind::QuorumAtRisk, why);
     }
-    if view.is_healthy(member) && !has_quorum_with_files(view, member, ordinal) {
+    if (view.is_healthy(member) || is_vote_moving) && !has_quorum_with_files(view, member, ordinal) {
         let why = format!("the other voters are fetching history files or checkpoints that {pod} has");
         return wait(BlockerKind::CatchingUp, why);
     }
@@ -106,9 +114,10 @@ fn prepare(view: &View<'_>, member: MemberId, ordinal: u32, kind: OperationType)
     if !needs_transfer {
         return None;
     }
-    match view.next_leader(ordinal) {
+    let from = PodRef::Own(ordinal);
+    match view.next_leader(from) {
         Some((to, member)) => {
-            Some(Decision::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal))
+            Some(Decision::step(Step::TransferLeader { from, to, member, cluster }, kind, ordinal))
         }
         None => wait(BlockerKind::NoSuccessor, format!("{pod} leads and no other voter has caught up")),
     }
@@ -117,6 +126,9 @@ fn prepare(view: &View<'_>, member: MemberId, ordinal: u32, kind: OperationType)
 /// Whether a quorum of the other voters has the files of the member at `leaving`, as far as they report it. The log itself
 /// waits for history files before it retires a member, but not for checkpoints.
 fn has_quorum_with_files(view: &View<'_>, member: MemberId, leaving: u32) -> bool {
+    if view.desired.has_other_sites() {
+        return !view.is_voter(member) || view.do_other_voters_have_files(member);
+    }
     let mut rest = view.voters();
     rest.remove(&member);
     let ordinals = rest.iter().filter_map(|voter| view.member_ordinals.get(voter));
@@ -190,7 +202,7 @@ impl<'a> View<'a> {
         let is_given_up = self.observed.replace.contains(&member) || self.is_pvc_terminating(ordinal);
         let is_migrating = self.desired.has_spare
             && self.ordinals_to_migrate().contains(&ordinal)
-            && self.voters().len() + 1 >= self.desired.voters() as usize;
+            && self.own_voters().len() + 1 >= self.desired.voters() as usize;
         has_application
             && self.is_configured(member)
             && !self.is_voter(member)

@@ -25,7 +25,11 @@ impl View<'_> {
             Some(bootstrap) => bootstrap.done,
             None => observed.status.restore.is_some(),
         };
-        if self.cluster.is_none() || !has_existed || observed.reports.is_empty() {
+        if self.cluster.is_none()
+            || !has_existed
+            || observed.reports.is_empty()
+            || self.desired.has_other_sites()
+        {
             return false;
         }
         // A retained PVC without a pod reports nothing, and may still have the log.

@@ -58,7 +58,7 @@ fn should_be_enabled(view: &View<'_>, set: &ObservedSet, decision: &Decision) ->
 
 /// In a smaller log the canary alone takes the quorum, so there is nothing to protect.
 fn is_protected(view: &View<'_>) -> bool {
-    view.size() >= MIN_REDUNDANT_VOTERS && view.is_bootstrapped()
+    (view.size() >= MIN_REDUNDANT_VOTERS || view.desired.has_other_sites()) && view.is_bootstrapped()
 }
 
 fn is_quorum_lost(view: &View<'_>) -> bool {

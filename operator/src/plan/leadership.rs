@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use crate::crd::OperationType;
 use crate::model::names::MemberId;
 use crate::model::observation::{DiskSpace, MemberState};
+use crate::model::sites::PodRef;
 
 use super::{Blocker, BlockerKind, Decision, Operation, Step, View};
 
@@ -27,17 +28,14 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     };
     let Some((to, member)) = successor else { return Decision::Idle };
     debug_assert_ne!(from, to);
-    Decision::step(Step::TransferLeader { from, to, member, cluster }, OperationType::Configure, from)
+    Decision::step(Step::TransferLeader { from, to, member, cluster }, OperationType::Configure, from.own())
 }
 
-/// The ordinal and the member of `pod`, if it can take over from the leader at the ordinal `from`.
-fn named_successor(view: &View<'_>, pod: &str, from: u32) -> Option<(u32, MemberId)> {
-    let ordinal = view.desired.name.ordinal_of_pod(pod)?;
-    if ordinal == from {
-        return None;
-    }
-    let member = view.members_at(ordinal).into_iter().find(|member| view.can_lead(*member))?;
-    Some((ordinal, member))
+/// The pod of this name and its member, if that can take over from the leader in `from`.
+fn named_successor(view: &View<'_>, name: &str, from: PodRef) -> Option<(PodRef, MemberId)> {
+    let named = view.desired.find_pod(name).filter(|pod| *pod != from)?;
+    let (_, report) = view.observed.all_reports().find(|(pod, _)| *pod == named)?;
+    view.can_lead(report.member).then_some((named, report.member))
 }
 
 /// Handles a cluster in which no reachable member leads. All changes go through the leader, so one that only its followers
@@ -48,9 +46,14 @@ pub(super) fn decide_without_leader(view: &View<'_>, blocker: Blocker) -> Decisi
         return Decision::Wait(blocker, None);
     };
     let home_ordinal = view.member_ordinals.get(&leader).copied();
+    let is_remote = home_ordinal.is_none() && view.desired.has_other_sites();
+    // If every site did this, those that cannot reach each other would take the leadership in turns.
+    if is_remote && !view.is_primary() && !mutant!(SitesTakeLeadership) {
+        return Decision::Wait(blocker, None);
+    }
     let operation = Operation { kind: OperationType::Repair, ordinal: home_ordinal };
     let pod = home_ordinal.and_then(|home_ordinal| view.observed.pods.get(&home_ordinal));
-    let may_answer = pod.is_some_and(|pod| pod.ip.is_some() && !pod.deleting);
+    let may_answer = is_remote || pod.is_some_and(|pod| pod.ip.is_some() && !pod.deleting);
     if may_answer && !view.has_run_for(&operation, LEADER_TIMEOUT_SECONDS) {
         return Decision::Wait(blocker, Some(operation));
     }

@@ -6,7 +6,7 @@ use crate::model::names::MemberId;
 use crate::model::observation::{MemberState, ObservedPod, Report, Write};
 
 use super::view::majority;
-use super::{PvcIdentity, RoleLabel, Step, View};
+use super::{PvcIdentity, RoleLabel, Step, View, sites};
 
 /// `minAvailable`: a quorum of max(voters, target), not counting the member that leaves. While a pod
 /// is being restarted on purpose, it is a quorum of the current voters, since a target that is not
@@ -36,6 +36,8 @@ pub(super) fn min_available(view: &View<'_>, leaving: Option<MemberId>, rolling:
     };
     inject!(BudgetTooLow, quorum = quorum.saturating_sub(1));
     let protected = if is_budget_locked(view) { quorum.max(voters.len()) } else { quorum };
+    let protected =
+        if view.desired.has_other_sites() { sites::min_available(view, leaving, rolling) } else { protected };
     let wanted = u32::try_from(protected + miscounted_pods(view, leaving)).ok();
     // Never lower the budget without a leader: only a leader can report that a voter is back.
     if view.leader.is_none() {

@@ -6,14 +6,17 @@
 //! ```text
 //!  1 deleting or paused: status only                             (bootstrap)
 //!  - update the claim templates, and delete unbound PVCs         (migration)
+//!  - as a new site, join the log                                 (sites)
 //!  2 recreate, hibernate or wake the StatefulSet                 (size)
 //!  3 adopt, restore or bootstrap the log                         (bootstrap, restore)
 //!  5 update the fallback, labels, PVC annotations and the budget (fallback, metadata)
 //!  6 delete broken outdated pods, and pods whose nodes are gone  (repair)
+//!  - follow the log's record of its sites                        (sites)
 //!  7 without a quorum, stop; replace an unreachable leader       (leadership)
 //!  4 wait until a proposed change is in force
 //!  - promote a learner while voters are missing                  (replace)
 //!  8 replace lost, empty or quarantined members                       (replace)
+//!  - remove the members of dropped sites                         (sites)
 //!  - transfer leadership on request                              (leadership)
 //!  - change the log's settings                                   (settings)
 //!  9 scale down, and clean up                                    (scale_down)
@@ -50,6 +53,7 @@ mod roll;
 mod scale_down;
 mod scale_up;
 mod settings;
+mod sites;
 mod size;
 mod standby;
 mod step;
@@ -75,8 +79,9 @@ pub(crate) use cause::Cause;
 pub(crate) use repair::partitioned_pods;
 pub use restore::RESTORE_ORDINAL;
 pub use scale_down::redundancy_warning;
+pub(crate) use sites::Standing;
 pub use step::{
-    Change, Operation, Outcome, Plan, PvcChange, PvcIdentity, PvcPatch, RoleLabel, Step, describe,
+    Change, Operation, Outcome, Plan, PvcChange, PvcIdentity, PvcPatch, RoleLabel, Step, StopPermit, describe,
 };
 pub use view::View;
 pub(crate) use view::majority;
@@ -157,7 +162,9 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     }
     debug_assert!(step.is_none() || blocker.is_none(), "a plan either acts or waits");
     debug_assert!(step.is_none() || !is_suspended, "a paused or deleted cluster gets no step");
-    Plan { size, budget, step, blocker, operation, pvcs, finalizer }
+    let kind = operation.as_ref().map(|operation| operation.kind);
+    let permit = step.as_ref().and_then(|step| sites::permit_for(&view, step, kind));
+    Plan { size, budget, step, permit, blocker, operation, pvcs, finalizer }
 }
 
 /// The size with which the StatefulSet is written if the step does not change it. A new one is never created empty. If
@@ -199,6 +206,10 @@ fn decide(view: &View<'_>) -> Decision {
     if repair_decision != Decision::Idle {
         return repair_decision;
     }
+    match sites::follow_record(view) {
+        Decision::Idle => {}
+        other => return other,
+    }
     if let Some(blocker) = view.quorum_blocker() {
         return leadership::decide_without_leader(view, blocker);
     }
@@ -211,11 +222,12 @@ fn decide(view: &View<'_>) -> Decision {
 /// Evaluates the phases that change a working log.
 fn decide_with_leader(view: &View<'_>) -> Decision {
     debug_assert!(view.leader.is_some(), "without a leader, the quorum blocker has decided");
-    let phases: [fn(&View<'_>) -> Decision; 12] = [
+    let phases: [fn(&View<'_>) -> Decision; 13] = [
         replace::restore_voters,
         migration::resume,
         replace::resume,
         replace::begin,
+        sites::remove_dropped,
         leadership::decide,
         settings::decide,
         scale_down::decide,

@@ -20,7 +20,8 @@ pub(super) fn finalizer_change(view: &View<'_>) -> Option<bool> {
 /// Patches for all PVCs that differ. While the cluster is paused or being deleted, only ownership is patched, which decides
 /// whether data outlives the PaxosCluster. PVCs get an owner only during a deletion that does not orphan the other objects.
 pub(super) fn patches(view: &View<'_>, only_ownership: bool) -> Vec<PvcPatch> {
-    let is_obsolete = view.observed.deleting && !view.observed.orphans;
+    let is_obsolete =
+        view.observed.deleting && !view.observed.orphans && !view.may_other_sites_need_volumes();
     let owned = is_obsolete && view.desired.spec.storage.when_deleted == WhenDeleted::Delete;
     let wanted = view.volume_bytes();
     let mut patches = Vec::new();

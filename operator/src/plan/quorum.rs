@@ -33,7 +33,7 @@ impl View<'_> {
     fn are_all_unreachable(&self) -> bool {
         let sidecar_ready =
             self.observed.pods.values().filter(|pod| pod.sidecar_ready && !pod.deleting).count();
-        self.observed.reports.is_empty() && sidecar_ready >= majority(self.max_possible_voters())
+        self.observed.all_reports().next().is_none() && sidecar_ready >= majority(self.max_possible_voters())
     }
 
     fn explain_all_unreachable(&self) -> String {
@@ -58,6 +58,9 @@ impl View<'_> {
         if let Some(ordinal) = (0..self.size()).find(|ordinal| self.cause(*ordinal).is_some()) {
             why += &format!(" ({})", unreachable_reason(self, ordinal));
         }
+        if let Some(remote) = self.unreachable_sites(|_| true) {
+            return format!("{why} ({remote})");
+        }
         if let Some(advice) = self.archive_advice() {
             why += &format!("; if all volumes are lost, {advice}");
         }
@@ -69,18 +72,19 @@ impl View<'_> {
         let needed = majority(voters.len());
         let is_active_voter =
             |report: &&Report| report.state == MemberState::Active && voters.contains(&report.member);
-        let active = self.observed.reports.values().filter(is_active_voter).count();
+        let active = self.observed.all_reports().map(|(_, report)| report).filter(is_active_voter).count();
         // A partitioned leader takes the others for lost, but they can elect another one.
         if active >= needed
             && let Some((leader, _)) = self.leader
         {
-            let pod = self.desired.name.pod(leader);
+            let pod = self.desired.pod_name(leader);
             let why = format!("a quorum is reachable, but {pod} leads and is not connected to it");
             return Blocker::new(BlockerKind::NoLeader, why);
         }
         let mut why = format!("{connected} of {} voters are reachable, {needed} are needed", voters.len());
         let unreachable = (0..self.size()).filter(|ordinal| !self.observed.reports.contains_key(ordinal));
-        let reasons: Vec<String> = unreachable.map(|ordinal| unreachable_reason(self, ordinal)).collect();
+        let mut reasons: Vec<String> = unreachable.map(|ordinal| unreachable_reason(self, ordinal)).collect();
+        reasons.extend(self.unreachable_sites(|_| true));
         if !reasons.is_empty() {
             why += &format!(" ({})", reasons.join("; "));
         }
@@ -91,10 +95,13 @@ impl View<'_> {
         let Some(leader) = self.unreachable_leader else {
             return "a quorum is reachable and is electing a leader".to_owned();
         };
-        let pod = match self.member_ordinals.get(&leader) {
-            Some(ordinal) => format!(" of {}", self.desired.name.pod(*ordinal)),
-            None => String::new(),
-        };
-        format!("member {leader}{pod} leads, but the operator cannot reach it")
+        let pod = self.pod_of(leader);
+        let why = self.unreachable_sites(|name| pod.as_deref() == Some(name)).map(|why| format!(" ({why})"));
+        let pod = pod.map(|pod| format!(" of {pod}"));
+        format!(
+            "member {leader}{} leads, but the operator cannot reach it{}",
+            pod.unwrap_or_default(),
+            why.unwrap_or_default()
+        )
     }
 }

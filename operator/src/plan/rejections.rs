@@ -86,6 +86,11 @@ impl View<'_> {
             | Step::RetirePvc { ordinal, .. } => *ordinal == pvc,
             Step::DeleteUnboundPvc(unbound) => unbound.ordinal == pvc,
             Step::Adopt { .. }
+            | Step::JoinLog { .. }
+            | Step::RecordSites
+            | Step::PromoteSite { .. }
+            | Step::DemoteDroppedVoter(..)
+            | Step::RemoveDroppedMember(..)
             | Step::RecreateSet
             | Step::CancelRestore
             | Step::CompleteRestore { .. }

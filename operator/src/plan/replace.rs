@@ -69,7 +69,7 @@ fn admit_new_disk(view: &View<'_>) -> Decision {
             scale_down_for_capacity(view).unwrap_or(waiting)
         }
         // A learner has taken the vote, so the next lost member need not wait for this disk.
-        Decision::Wait(..) if view.has_all_voters() && !lost_members(view).is_empty() => Decision::Idle,
+        Decision::Wait(..) if view.has_all_voters() && has_lost_members(view) => Decision::Idle,
         other => other,
     }
 }
@@ -83,7 +83,7 @@ fn is_unschedulable(view: &View<'_>, ordinal: u32) -> bool {
 /// voters must remain, since the new member does not vote yet.
 fn scale_down_for_capacity(view: &View<'_>) -> Option<Decision> {
     let leaving = view.members_at(view.size().checked_sub(1)?);
-    let mut remaining = view.voters();
+    let mut remaining = view.own_voters();
     remaining.retain(|member| !leaving.contains(member));
     let has_enough_voters = view.count_healthy(&remaining) >= view.desired.voters() as usize;
     match scale_down::decide(view) {
@@ -212,6 +212,10 @@ enum Cause {
     Declared,
     /// Its PVC is being deleted, so that the disk is lost with the pod.
     PvcTerminating,
+}
+
+pub(super) fn has_lost_members(view: &View<'_>) -> bool {
+    !lost_members(view).is_empty()
 }
 
 /// The configured members that will not recover by themselves, each with the reason and its ordinal.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{Config, MemberState, Observed, Report};
+use crate::model::sites::PodRef;
 use crate::validate::Desired;
 
 /// The number of members that form a quorum of `voters`.
@@ -12,23 +13,22 @@ pub(crate) fn majority(voters: usize) -> usize {
 }
 
 pub(super) fn is_reachable(observed: &Observed, member: MemberId) -> bool {
-    observed.reports.values().any(|report| report.member == member)
+    observed.report_of(member).is_some()
 }
 
-/// The reports of the members of `cluster`, with their ordinals. A pod may also have an empty disk, or that of another log.
+/// The reports of the members of `cluster`, with their pods. A pod may also have an empty disk, or that of another log.
 pub(super) fn reports_of(
     observed: &Observed,
     cluster: Option<ClusterId>,
-) -> impl Iterator<Item = (&u32, &Report)> {
-    observed.reports.iter().filter(move |(_, report)| cluster.is_some() && report.cluster == cluster)
+) -> impl Iterator<Item = (PodRef, &Report)> {
+    observed.all_reports().filter(move |(_, report)| cluster.is_some() && report.cluster == cluster)
 }
 
-pub(super) fn find_leader(observed: &Observed, cluster: Option<ClusterId>) -> Option<(u32, &Report)> {
+pub(super) fn find_leader(observed: &Observed, cluster: Option<ClusterId>) -> Option<(PodRef, &Report)> {
     let leaders = reports_of(observed, cluster)
         .filter(|(_, report)| report.leads && report.state == MemberState::Active);
     // A replaced leader may not know it yet.
-    let (ordinal, report) = leaders.max_by_key(|(_, report)| report.ballot)?;
-    Some((*ordinal, report))
+    leaders.max_by_key(|(_, report)| report.ballot)
 }
 
 pub(super) fn newest_config(observed: &Observed, cluster: Option<ClusterId>) -> Option<&Config> {
@@ -74,7 +74,7 @@ pub(super) fn find_unreachable_leader(
     let is_active_voter = |report: &&Report| {
         report.cluster == cluster && report.state == MemberState::Active && voters.contains(&report.member)
     };
-    let active_voters = observed.reports.values().filter(is_active_voter);
+    let active_voters = observed.all_reports().map(|(_, report)| report).filter(is_active_voter);
     // One that is partitioned from the others knows no leader, whatever its ballot is.
     let newest = active_voters.clone().max_by_key(|report| (report.leader.is_some(), report.ballot))?;
     let leader = newest.leader?;

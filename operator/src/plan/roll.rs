@@ -6,10 +6,11 @@ use std::cmp::Reverse;
 use crate::crd::OperationType;
 use crate::model::names::MemberId;
 use crate::model::observation::{ObservedPod, Obstacle, Write};
+use crate::model::sites::PodRef;
 use crate::validate::Part;
 
 use super::view::unreachable_reason;
-use super::{BlockerKind, Decision, Operation, Step, View, scale_up};
+use super::{BlockerKind, Decision, Operation, Step, View, scale_up, sites};
 
 /// The next pod to restart.
 pub(super) fn decide(view: &View<'_>) -> Decision {
@@ -32,6 +33,9 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
     if let Some(decision) = scale_up_first(view) {
         return decision;
+    }
+    if let Some(waiting) = sites::wait_for_other_sites(view) {
+        return waiting;
     }
     if let Some(decision) = restart_for_claim(view) {
         return decision;
@@ -166,9 +170,10 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> Decision {
     let needs_transfer = view.is_leader_at(ordinal) && view.voters().len() > 1;
     inject!(LeaderEvictedWithoutTransfer, needs_transfer = false);
     if needs_transfer {
-        return match (view.next_leader(ordinal), view.cluster) {
+        let from = PodRef::Own(ordinal);
+        return match (view.next_leader(from), view.cluster) {
             (Some((to, member)), Some(cluster)) => {
-                Decision::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal)
+                Decision::step(Step::TransferLeader { from, to, member, cluster }, kind, ordinal)
             }
             _ => Decision::wait(
                 BlockerKind::NoSuccessor,

@@ -3,6 +3,8 @@
 //! The member and its pod leave (`departure`) -> the member is retired, and the pod is gone -> delete its PVC by UID, or label
 //! it under `whenScaled: Retain`. docs: design/operator-rules.md, rule 7.
 
+use std::cmp::Reverse;
+
 use crate::crd::{OperationType, WhenScaled};
 use crate::model::names::MIN_REDUNDANT_VOTERS;
 use crate::model::observation::Write;
@@ -16,7 +18,7 @@ const TERMINATION_SLACK_SECONDS: i64 = 60;
 /// What is at stake if a log with this many voters shrinks to fewer than three.
 pub fn redundancy_warning(voters: u32, desired: &Desired) -> Option<String> {
     let remaining = desired.voters();
-    if !(1..voters.min(MIN_REDUNDANT_VOTERS)).contains(&remaining) {
+    if desired.has_other_sites() || !(1..voters.min(MIN_REDUNDANT_VOTERS)).contains(&remaining) {
         return None;
     }
     let stake = if remaining == 1 {
@@ -60,11 +62,22 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     wait_for_missing_member(view, ordinal).unwrap_or(remove_pod)
 }
 
-/// Makes a voter beyond `maxVoters` a learner. A learner gets such a vote during a storage migration.
+/// Makes a voter beyond `maxVoters` a learner. A learner gets such a vote during a storage migration, and a site has them when
+/// the list lowers its voters.
 fn demote_excess_voter(view: &View<'_>) -> Decision {
-    let voters = view.voters();
-    let has_excess = voters.len() > view.desired.max_voters as usize;
-    if !has_excess || view.count_healthy(&voters) < voters.len() {
+    let voters = view.own_voters();
+    if voters.len() <= view.desired.max_voters as usize {
+        return Decision::Idle;
+    }
+    if view.desired.has_other_sites() {
+        // A voter that does not work is the cheapest to lose, and the leader the dearest.
+        let at_ordinals = voters.iter().filter_map(|voter| Some((*voter, *view.member_ordinals.get(voter)?)));
+        let next = at_ordinals.min_by_key(|&(voter, ordinal)| {
+            (view.is_healthy(voter), view.is_leader_at(ordinal), Reverse(ordinal))
+        });
+        return next.map_or(Decision::Idle, |(voter, ordinal)| departure::take_vote(view, voter, ordinal));
+    }
+    if view.count_healthy(&voters) < voters.len() {
         return Decision::Idle;
     }
     match view.observed.reports.iter().rfind(|(_, report)| voters.contains(&report.member) && !report.leads) {

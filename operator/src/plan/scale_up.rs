@@ -6,10 +6,13 @@
 use crate::model::observation::{MemberState, Report};
 
 use super::view::unreachable_reason;
-use super::{BlockerKind, Change, Decision, Step, View, operation_id};
+use super::{BlockerKind, Change, Decision, Standing, Step, View, operation_id};
 
 /// The next step of a scale-up: admits the members of existing pods first, then adds one pod.
 pub(super) fn decide(view: &View<'_>) -> Decision {
+    if !may_add_members(view) {
+        return Decision::Idle;
+    }
     let mut starting = None;
     for ordinal in view.staying_ordinals() {
         match view.wait_if_rejected(admit(view, ordinal)) {
@@ -44,8 +47,17 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     Decision::step(Step::Scale { from, to }, kind, from)
 }
 
+/// A site that was dropped must not come back by itself.
+fn may_add_members(view: &View<'_>) -> bool {
+    inject!(DroppedSiteAddsMembers, return true);
+    matches!(view.standing(), Standing::Primary | Standing::Listed)
+}
+
 /// Adds the member of one ordinal to the configuration.
 pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
+    if !may_add_members(view) {
+        return Decision::Idle;
+    }
     let kind = view.add_operation_type(ordinal);
     let Some(report) = view.observed.reports.get(&ordinal) else {
         // A configured member that is unreachable is handled elsewhere, not by a scale-up.
@@ -71,6 +83,9 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Decision {
         }
         if !view.is_caught_up(report.member) {
             let why = format!("{} catches up with the log", view.desired.name.pod(ordinal));
+            return Decision::wait(BlockerKind::CatchingUp, why, kind, ordinal);
+        }
+        if let Some(why) = view.why_learner_cannot_vote(ordinal, report) {
             return Decision::wait(BlockerKind::CatchingUp, why, kind, ordinal);
         }
         return Decision::step(Step::Promote(change("promote")), kind, ordinal);
@@ -123,7 +138,7 @@ fn is_pvc_retired(view: &View<'_>, ordinal: u32) -> bool {
 fn needs_another_voter(view: &View<'_>) -> bool {
     inject!(MaxVotersExceeded, return true);
     // Do not count members that are about to leave: the last of them may hold the only copy.
-    let mut staying = view.voters();
+    let mut staying = view.own_voters();
     staying.retain(|voter| {
         view.member_ordinals.get(voter).is_none_or(|ordinal| *ordinal < view.desired.replicas)
     });

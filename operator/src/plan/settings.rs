@@ -11,7 +11,7 @@ use super::{Decision, Step, View};
 pub(super) fn decide(view: &View<'_>) -> Decision {
     inject!(SettingsNotUpdated, return Decision::Idle);
     let (Some((via, leader)), Some(cluster)) = (view.leader, view.cluster) else { return Decision::Idle };
-    if view.desired.is_invalid(Part::Settings) {
+    if view.desired.is_invalid(Part::Settings) || !view.is_primary() {
         return Decision::Idle;
     }
     // A sidecar that reports no settings cannot change any.

@@ -7,6 +7,7 @@ use super::{Blocker, BlockerKind, Decision, Step, View, majority};
 use crate::crd::OperationType;
 use crate::model::names::MAX_MEMBERS;
 use crate::model::observation::{MemberState, ObservedPvc};
+use crate::model::sites::PodRef;
 use crate::validate::Invalid;
 
 /// Longest time for which hibernation waits for an upload, in seconds: twice the default interval.
@@ -95,7 +96,7 @@ pub(super) fn has_errors(view: &View<'_>) -> bool {
 /// Whether a working backup lacks entries, and hibernation has just begun. The members also upload when they stop, but then
 /// none is left to report that for `status.backup`.
 fn is_upload_awaited(view: &View<'_>) -> bool {
-    let Some((ordinal, leader)) = view.leader else { return false };
+    let Some((PodRef::Own(ordinal), leader)) = view.leader else { return false };
     let Some(report) = view.observed.backups.get(&ordinal) else { return false };
     let Some(backup) = &report.backup else { return false };
     let archived = backup.archive.as_ref().map_or(0, |archive| archive.last_index.unsigned_abs());
@@ -174,7 +175,9 @@ fn recreated_size(view: &View<'_>) -> u32 {
             used.extend(view.desired.name.ordinal_of_pod(&listed.pod));
         }
     }
-    let for_new_log = if view.desired.restore.is_some() { 1 } else { view.desired.voters() };
+    // A site adds its members one at a time, as a restored log does.
+    let starts_alone = view.desired.restore.is_some() || view.desired.has_other_sites();
+    let for_new_log = if starts_alone { 1 } else { view.desired.voters() };
     let has_log = view.cluster.is_some() || observed.pvcs.values().any(|pvc| pvc.cluster.is_some());
     let size = match used.last() {
         None => for_new_log,

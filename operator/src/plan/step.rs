@@ -2,6 +2,7 @@
 
 use k8s_openapi::jiff::Timestamp;
 use strum::IntoStaticStr;
+use synod_proto::admin::v1::SpecRecord;
 use uuid::Uuid;
 
 use super::blocker::Blocker;
@@ -10,6 +11,7 @@ use crate::model::backup::{RestoreRequest, RestoreTarget};
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::UnboundPvc;
 use crate::model::settings::{Settings, Tiering};
+use crate::model::sites::PodRef;
 use crate::validate::Desired;
 
 /// The next action, and what to report about it.
@@ -21,6 +23,8 @@ pub struct Plan {
     pub budget: Option<u32>,
     /// The single next step; `None` if nothing is due or the plan is blocked.
     pub step: Option<Step>,
+    /// The permit without which the step must not be taken.
+    pub permit: Option<StopPermit>,
     /// Why something is due but not done; `None` if there is no reason to wait.
     pub blocker: Option<Blocker>,
     /// The operation that this belongs to; if a phase is stuck past its deadline, the stuck one.
@@ -29,6 +33,19 @@ pub struct Plan {
     pub pvcs: Vec<PvcPatch>,
     /// Whether the PaxosCluster's finalizer must be added, or removed once the PVCs are patched; `None` if it is up to date.
     pub finalizer: Option<bool>,
+}
+
+/// A request for the log's permit to stop a voter, or to take its vote. docs: design/sites.md, "The permit to stop".
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StopPermit {
+    /// The pod of the leader, which receives the request.
+    pub via: PodRef,
+    /// The cluster's id.
+    pub cluster: ClusterId,
+    /// The voter.
+    pub member: MemberId,
+    /// Whether all other voters must work, and not only a quorum.
+    pub requires_all: bool,
 }
 
 /// A change of one PVC.
@@ -65,8 +82,8 @@ pub struct Operation {
 /// A proposed change of the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// Ordinal of the leader, which receives the request.
-    pub via: u32,
+    /// The pod of the leader, which receives the request.
+    pub via: PodRef,
     /// The cluster's id.
     pub cluster: ClusterId,
     /// The version of the configuration on which the change is based.
@@ -75,7 +92,7 @@ pub struct Change {
     pub operation: Uuid,
     /// The affected member.
     pub member: MemberId,
-    /// Its ordinal.
+    /// Its ordinal at its site.
     pub ordinal: u32,
 }
 
@@ -98,6 +115,26 @@ pub enum Step {
         /// The cluster's id.
         cluster: ClusterId,
     },
+    /// Records that this site belongs to an existing log.
+    JoinLog {
+        /// The cluster's id.
+        cluster: ClusterId,
+    },
+    /// Copies the log's record of its sites into the status.
+    RecordSites,
+    /// Makes this site the primary one.
+    PromoteSite {
+        /// The pod of the leader, which receives the request.
+        via: PodRef,
+        /// The cluster's id.
+        cluster: ClusterId,
+        /// The record that says so.
+        record: SpecRecord,
+    },
+    /// Makes a voter of a dropped site a learner. It names the voter's pod.
+    DemoteDroppedVoter(Change, String),
+    /// Removes a member of a dropped site. It names the member's pod.
+    RemoveDroppedMember(Change, String),
     /// Records the id of a restored log before it is created.
     RecordRestore {
         /// Id of the new cluster.
@@ -170,8 +207,8 @@ pub enum Step {
     RemoveMember(Change),
     /// Changes the log's settings.
     ChangeSettings {
-        /// Ordinal of the leader, which receives the request.
-        via: u32,
+        /// The pod of the leader, which receives the request.
+        via: PodRef,
         /// The cluster's id.
         cluster: ClusterId,
         /// The version of the settings on which the change is based.
@@ -181,17 +218,17 @@ pub enum Step {
     },
     /// Changes the tiering settings.
     SetTiering {
-        /// Ordinal of the leader, which receives the request.
-        via: u32,
+        /// The pod of the leader, which receives the request.
+        via: PodRef,
         /// The cluster's id.
         cluster: ClusterId,
         /// The new settings.
         tiering: Tiering,
     },
-    /// Transfers leadership to a preferred zone.
+    /// Transfers leadership to the primary site, or to a preferred zone.
     ReturnLeadership {
-        /// Ordinal of the current leader.
-        from: u32,
+        /// The pod of the current leader.
+        from: PodRef,
         /// Ordinal of the new leader.
         to: u32,
         /// Its member id.
@@ -201,10 +238,10 @@ pub enum Step {
     },
     /// Transfers leadership.
     TransferLeader {
-        /// Ordinal of the current leader.
-        from: u32,
-        /// Ordinal of the new leader.
-        to: u32,
+        /// The pod of the current leader.
+        from: PodRef,
+        /// The pod of the new leader.
+        to: PodRef,
         /// Its member id.
         member: MemberId,
         /// The cluster's id.
@@ -340,6 +377,13 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
         Step::RecreateSet => "recreates the StatefulSet with the new claim templates; no pod stops".into(),
         Step::DeleteUnboundPvc(pvc) => format!("recreates PVC {}, which never had a volume", pvc.name),
         Step::Adopt { cluster } => format!("adopts the log {cluster} on the existing volumes"),
+        Step::JoinLog { cluster } => format!("joins the log {cluster} as a site"),
+        Step::RecordSites => "takes note of the log's list of sites".into(),
+        Step::PromoteSite { .. } => "makes this site the primary one".into(),
+        Step::DemoteDroppedVoter(c, pod) => {
+            format!("makes {pod} of a dropped site a learner (member {})", c.member)
+        }
+        Step::RemoveDroppedMember(c, pod) => format!("removes {pod} of a dropped site (member {})", c.member),
         Step::RecordRestore { cluster, .. } => format!("log {cluster} will be created from an archive"),
         Step::Restore(request) => describe_restore(request),
         Step::CancelRestore => "cancels the restore, which the spec no longer asks for".into(),
@@ -364,20 +408,15 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
         Step::DemoteVoter(c) => format!("makes {} a learner (member {})", pod(&c.ordinal), c.member),
         Step::StopPod { ordinal, .. } => format!("stops {}, whose member is replaced", pod(ordinal)),
         Step::RemoveMember(c) => format!("removes {} (member {})", pod(&c.ordinal), c.member),
-
-        Step::ChangeSettings { version, settings, .. } => {
-            let leases = if settings.leases { "on" } else { "off" };
-            format!(
-                "changes the log's settings from version {version}: heartbeat {} ms, election timeout {} ms, \
-                 leases {leases}",
-                settings.heartbeat_ms, settings.election_timeout_ms
-            )
-        }
+        Step::ChangeSettings { version, settings, .. } => describe_settings(*version, settings),
         Step::SetTiering { tiering, .. } if tiering.is_enabled => "sets tiering as in the spec".into(),
         Step::SetTiering { .. } => "turns tiering off: the members download what they have evicted".into(),
+        Step::ReturnLeadership { from: PodRef::Remote(_), to, .. } => {
+            format!("has {} lead, which is at the primary site", pod(to))
+        }
         Step::ReturnLeadership { to, .. } => format!("has {} lead, which is in a preferred zone", pod(to)),
         Step::TransferLeader { from, to, .. } => {
-            format!("transfers leadership from {} to {}", pod(from), pod(to))
+            format!("transfers leadership from {} to {}", desired.pod_name(*from), desired.pod_name(*to))
         }
         Step::TakeLeadership { ordinal, from, .. } => {
             format!("has {} take over from the leader {from}, which the operator cannot reach", pod(ordinal))
@@ -401,6 +440,14 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
             format!("retains PVC {} of removed member {member}", desired.name.pvc(*ordinal))
         }
     }
+}
+
+fn describe_settings(version: u64, settings: &Settings) -> String {
+    let leases = if settings.leases { "on" } else { "off" };
+    format!(
+        "changes the log's settings from version {version}: heartbeat {} ms, election timeout {} ms, leases {leases}",
+        settings.heartbeat_ms, settings.election_timeout_ms
+    )
 }
 
 fn describe_metadata(labels: &[RoleLabel], identities: &[PvcIdentity], budget: bool) -> String {

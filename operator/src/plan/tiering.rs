@@ -20,7 +20,8 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     // With tiering the archive has the only copy of evicted files, so an edit of the spec must be unable to take it away.
     let is_allowed = !tiering.is_enabled || view.is_backup_pinned();
     inject!(TieredBeforePin, is_allowed = true);
-    if !is_allowed || leader.demoted || leader.tiering.is_none_or(|now| now == tiering) {
+    if !is_allowed || !view.is_primary() || leader.demoted || leader.tiering.is_none_or(|now| now == tiering)
+    {
         return Decision::Idle;
     }
     Decision::step(Step::SetTiering { via, cluster, tiering }, OperationType::Configure, None)

@@ -15,6 +15,7 @@ use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{
     Config, DiskSpace, MemberState, Observed, ObservedPod, ObservedPvc, ObservedSet, Peer, Removed, Report,
 };
+use crate::model::sites::PodRef;
 use crate::validate::Desired;
 
 pub(crate) use super::reports::majority;
@@ -35,13 +36,13 @@ pub struct View<'a> {
     pub observed: &'a Observed,
     /// The cluster's id; `None` until the status names it.
     pub cluster: Option<ClusterId>,
-    /// Ordinal and report of the leader.
-    pub leader: Option<(u32, &'a Report)>,
+    /// Pod and report of the leader.
+    pub leader: Option<(PodRef, &'a Report)>,
     /// The leader that a quorum follows, itself included, if the operator cannot reach it.
     pub unreachable_leader: Option<MemberId>,
     /// The newest configuration that any member of this cluster has applied.
     pub config: Option<&'a Config>,
-    /// The ordinals of configured and reporting members.
+    /// The ordinals of the configured and the reporting members of this site.
     pub member_ordinals: BTreeMap<MemberId, u32>,
     /// Members that are connected to the leader. Without a reachable leader, those that report themselves as active, and the
     /// one that they follow.
@@ -54,6 +55,18 @@ impl<'a> View<'a> {
     /// Combines the observations.
     pub fn new(desired: &'a Desired, observed: &'a Observed) -> View<'a> {
         let cluster = observed.status.cluster_id.as_deref().and_then(|id| ClusterId::from_str(id).ok());
+        View::of_log(desired, observed, cluster)
+    }
+
+    /// As [`View::new`], but a site that has no log yet gets the view of the one that it is to join.
+    pub(crate) fn of_site(desired: &'a Desired, observed: &'a Observed) -> View<'a> {
+        match &desired.sites {
+            Some(sites) => View::of_log(desired, observed, Some(sites.log)),
+            None => View::new(desired, observed),
+        }
+    }
+
+    fn of_log(desired: &'a Desired, observed: &'a Observed, cluster: Option<ClusterId>) -> View<'a> {
         let leader = find_leader(observed, cluster);
         // The leader has the newest configuration. Without a leader, the newest known one is used.
         let config = match leader {
@@ -128,7 +141,7 @@ impl<'a> View<'a> {
         self.observed.missing_pod_seconds >= POD_CREATION_SECONDS
     }
 
-    /// Ids of the voters.
+    /// Ids of the voters at all sites.
     pub fn voters(&self) -> BTreeSet<MemberId> {
         let Some(config) = self.config else { return BTreeSet::new() };
         config.voters().map(|voter| voter.member).collect()
@@ -145,9 +158,9 @@ impl<'a> View<'a> {
         config.voters().any(|voter| voter.member == member)
     }
 
-    /// Whether the log has at least as many voters as the spec requests.
+    /// Whether this site has at least as many voters as the spec requests.
     pub(super) fn has_all_voters(&self) -> bool {
-        self.voters().len() >= self.desired.voters() as usize
+        self.own_voters().len() >= self.desired.voters() as usize
     }
 
     pub(super) fn has_voter_at(&self, ordinal: u32) -> bool {
@@ -159,10 +172,10 @@ impl<'a> View<'a> {
     }
 
     pub(super) fn is_leader_at(&self, ordinal: u32) -> bool {
-        self.leader.is_some_and(|(leader, _)| leader == ordinal)
+        self.leader.is_some_and(|(leader, _)| leader == PodRef::Own(ordinal))
     }
 
-    pub(super) fn count_healthy(&self, members: &BTreeSet<MemberId>) -> usize {
+    pub(crate) fn count_healthy(&self, members: &BTreeSet<MemberId>) -> usize {
         members.iter().filter(|member| self.is_healthy(**member)).count()
     }
 
@@ -218,8 +231,8 @@ impl<'a> View<'a> {
     /// Whether the member is connected and, if it is reachable, reports itself as active. One that has just started is
     /// connected before it votes.
     pub fn is_active(&self, member: MemberId) -> bool {
-        let mut own = self.observed.reports.values().filter(|report| report.member == member);
-        self.connected.contains(&member) && own.all(|report| report.state == MemberState::Active)
+        let mut own = self.observed.all_reports().filter(|(_, report)| report.member == member);
+        self.connected.contains(&member) && own.all(|(_, report)| report.state == MemberState::Active)
     }
 
     /// Whether each pod is ready with the newest revision, and its member has caught up.
@@ -416,30 +429,30 @@ impl<'a> View<'a> {
         (ordinal >= self.desired.replicas, self.is_outdated(ordinal) == Some(true))
     }
 
-    /// The voter that should take over leadership from the member at `from`: one that appends can rely on,
-    /// preferably with space on its disk, one that did not give up leadership, with the newest revision and one that stays; then by
-    /// zone and ordinal.
-    pub fn next_leader(&self, from: u32) -> Option<(u32, MemberId)> {
-        let mut candidates = Vec::new();
-        for member in self.voters() {
-            if let Some(&ordinal) = self.member_ordinals.get(&member)
-                && ordinal != from
-                && self.can_lead(member)
-            {
-                candidates.push((ordinal, member));
-            }
-        }
-        candidates.into_iter().min_by_key(|&(ordinal, member)| {
-            let is_full = self
-                .observed
-                .reports
-                .get(&ordinal)
-                .is_some_and(|report| report.disk_space == DiskSpace::Full);
+    /// The voter that should take over leadership from the member in `from`: one that appends can rely on, preferably with space
+    /// on its disk, one that did not give up leadership, with the newest revision and one that stays; then by site, zone and ordinal.
+    pub fn next_leader(&self, from: PodRef) -> Option<(PodRef, MemberId)> {
+        let reports = self.observed.all_reports();
+        let candidates = reports.filter(|(pod, report)| *pod != from && self.can_lead(report.member));
+        let (pod, report) = candidates.min_by_key(|&(pod, report)| {
+            let (is_leaving, is_restarting, rank) = match pod {
+                PodRef::Own(ordinal) => {
+                    let (is_leaving, is_restarting) = self.is_leaving_or_restarting(ordinal);
+                    (is_leaving, is_restarting, self.zone_rank(ordinal))
+                }
+                // Its revision is not known here, and the primary site would draw the leadership from any other.
+                PodRef::Remote(_) => (false, true, usize::from(!self.is_at_primary(pod))),
+            };
             // Each of these would soon cause another transfer.
-            let drawbacks =
-                (is_full, self.gave_up_leadership(member), self.is_leaving_or_restarting(ordinal));
-            (drawbacks, self.zone_rank(ordinal), ordinal, member)
-        })
+            let drawbacks = (
+                report.disk_space == DiskSpace::Full,
+                self.gave_up_leadership(report.member),
+                is_leaving || self.is_at_site_with_excess_votes(pod),
+                is_restarting,
+            );
+            (drawbacks, pod.own().is_none(), rank, pod, report.member)
+        })?;
+        Some((pod, report.member))
     }
 
     /// The zone of an ordinal. While its pod has no node, that is where its volume was last used.
@@ -504,6 +517,9 @@ impl<'a> View<'a> {
     pub(super) fn can_reduce_healthy_voters(&self, step: &Step) -> bool {
         match step {
             Step::RemoveMember(change) | Step::DemoteVoter(change) => self.is_live_voter(change.member),
+            Step::RemoveDroppedMember(change, _) | Step::DemoteDroppedVoter(change, _) => {
+                self.is_live_voter(change.member)
+            }
             Step::Scale { from, to } if to >= from => false,
             Step::Scale { to: ordinal, .. }
             | Step::Evict { ordinal, .. }

@@ -6,6 +6,7 @@ use crate::crd::{
     BackupStatus, Condition, ConditionType, Demotion, OperationType, PaxosClusterStatus, Reason,
 };
 use crate::model::backup::{ArchiveSummary, BackupState, TrimHold};
+use crate::model::sites::PodRef;
 use crate::plan::View;
 use crate::validate::{BackupPolicy, Part};
 
@@ -16,17 +17,23 @@ const TOLERATED_FAILURE_MS: u64 = 15_000;
 /// Lag beyond the interval at which a store that reports no error counts as failing, in milliseconds.
 const TOLERATED_LAG_MS: u64 = 30_000;
 
-/// The ordinals and states of the members that have loaded the current backup file.
-fn current_states<'a>(view: &View<'a>, policy: &BackupPolicy) -> Vec<(u32, &'a BackupState)> {
+/// The pods and states of the members that have loaded the current backup file. A leader at another site has a file of its own
+/// for the same archive.
+fn current_states<'a>(view: &View<'a>, policy: &BackupPolicy) -> Vec<(PodRef, &'a BackupState)> {
     let version = backup_version(policy);
-    let states = view.observed.backups.iter().filter_map(|(o, report)| Some((*o, report.backup.as_ref()?)));
-    states.filter(|(_, state)| state.version == version).collect()
+    let states = view
+        .observed
+        .backups
+        .iter()
+        .filter_map(|(o, report)| Some((PodRef::Own(*o), report.backup.as_ref()?)));
+    let remote_leader = leader_state(view).filter(|(pod, _)| pod.own().is_none());
+    states.filter(|(_, state)| state.version == version).chain(remote_leader).collect()
 }
 
 /// The leader's state, whichever file it has loaded.
-pub(super) fn leader_state<'a>(view: &View<'a>) -> Option<(u32, &'a BackupState)> {
-    let (ordinal, _) = view.leader?;
-    Some((ordinal, view.observed.backups.get(&ordinal)?.backup.as_ref()?))
+pub(super) fn leader_state<'a>(view: &View<'a>) -> Option<(PodRef, &'a BackupState)> {
+    let (pod, _) = view.leader?;
+    Some((pod, view.observed.backup_at(pod)?.backup.as_ref()?))
 }
 
 /// The leader's report of a log that has taken over, while this one still accepts appends.
@@ -38,22 +45,22 @@ pub(super) fn known_successor(view: &View<'_>) -> Option<String> {
 
 /// Whether the leader has accepted the current backup file, and has archived this log there.
 pub(super) fn is_leader_archiving(view: &View<'_>) -> bool {
-    leader_state(view).zip(view.desired.backup.as_ref()).is_some_and(|((_, state), policy)| {
+    leader_state(view).zip(view.desired.backup.as_ref()).is_some_and(|((pod, state), policy)| {
         let archive = state.archive.as_ref().filter(|archive| Some(archive.cluster) == view.cluster);
-        state.version == backup_version(policy)
+        (state.version == backup_version(policy) || pod.own().is_none())
             && state.problem.is_none()
             && archive.is_some_and(|archive| !archive.ranges.is_empty())
     })
 }
 
-/// The newest view of this log's archive, and the ordinal of the member that has it.
-fn newest_archive<'a>(view: &View<'a>, policy: &BackupPolicy) -> Option<(u32, &'a ArchiveSummary)> {
+/// The newest view of this log's archive, and the pod of the member that has it.
+fn newest_archive<'a>(view: &View<'a>, policy: &BackupPolicy) -> Option<(PodRef, &'a ArchiveSummary)> {
     let archives =
         current_states(view, policy).into_iter().filter_map(|(o, s)| Some((o, s.archive.as_ref()?)));
-    let leads = |ordinal: u32| view.leader.is_some_and(|(leader, _)| leader == ordinal);
+    let leads = |pod: PodRef| view.leader.is_some_and(|(leader, _)| leader == pod);
     archives
         .filter(|(_, archive)| Some(archive.cluster) == view.cluster)
-        .max_by_key(|(ordinal, archive)| (archive.last_slot, leads(*ordinal)))
+        .max_by_key(|(pod, archive)| (archive.last_slot, leads(*pod)))
 }
 
 /// Without a report, the last known positions stay: a user needs them after the loss of all members.
@@ -114,8 +121,8 @@ pub(super) fn backup_condition(view: &View<'_>, status: &PaxosClusterStatus) -> 
             None => condition_value(None, Reason::BackupPending, "no leader reports on the backup"),
         });
     };
-    let name = desired.name.pod(leader);
-    if !current_states(view, policy).iter().any(|(ordinal, _)| *ordinal == leader) {
+    let name = desired.pod_name(leader);
+    if !current_states(view, policy).iter().any(|(pod, _)| *pod == leader) {
         return fails(Reason::BackupPending, format!("{name} is not known to have loaded spec.backup yet"));
     }
     let ranges = newest_archive(view, policy).map_or(0, |(_, archive)| archive.ranges.len());
@@ -137,7 +144,7 @@ fn previous_condition<'a>(view: &View<'a>) -> Option<&'a Condition> {
 /// Why the leader does not upload.
 fn describe_failure(view: &View<'_>, policy: &BackupPolicy) -> Option<String> {
     let (leader, state) = leader_state(view)?;
-    let pod = |ordinal| view.desired.name.pod(ordinal);
+    let pod = |pod| view.desired.pod_name(pod);
     let has_worked = previous_condition(view).is_some_and(|c| c.status == "True");
     let problem = state.problem.as_ref().filter(|_| !has_worked || state.failing_ms >= TOLERATED_FAILURE_MS);
     let why = match problem {
@@ -151,8 +158,8 @@ fn describe_failure(view: &View<'_>, policy: &BackupPolicy) -> Option<String> {
         None => return None,
     };
     let own_slot = state.archive.as_ref().map_or(0, |archive| archive.last_slot);
-    let is_working = |ordinal: u32| {
-        current_states(view, policy).iter().any(|(o, state)| *o == ordinal && state.problem.is_none())
+    let is_working = |pod: PodRef| {
+        current_states(view, policy).iter().any(|(o, state)| *o == pod && state.problem.is_none())
     };
     let substitute = newest_archive(view, policy).filter(|(o, at)| at.last_slot > own_slot && is_working(*o));
     let substitute = substitute.map(|(o, _)| format!("; {} uploads instead, about 30 s later", pod(o)));
@@ -189,7 +196,7 @@ pub(super) fn hold_advice(view: &View<'_>) -> Option<String> {
 
 /// The demotion that the leader reports, or else the last known one: a follower may not have applied its end.
 pub(super) fn demotion(view: &View<'_>) -> Option<Demotion> {
-    let report = view.leader.and_then(|(ordinal, _)| view.observed.backups.get(&ordinal));
+    let report = view.leader.and_then(|(ordinal, _)| view.observed.backup_at(ordinal));
     report.map_or(&view.observed.status.demotion, |report| &report.demotion).clone()
 }
 

@@ -36,7 +36,7 @@ pub(super) fn set_all(
     outcome: &Outcome,
     rejected: &Option<Rejection>,
 ) {
-    let stalled = stalled_condition(view, plan, rejected.as_ref());
+    let stalled = stalled_condition(view, plan, outcome, rejected.as_ref());
     let available = available_condition(status, view);
     let unready = not_ready_reason(view, plan, outcome);
     let reconciling = match (&unready, plan.blocker.as_ref().map(|g| g.kind)) {
@@ -100,6 +100,8 @@ pub(super) fn set_all(
         (ConditionType::JobsReady, status.jobs.as_ref().map(|jobs| super::jobs::condition(jobs, generation))),
         (ConditionType::ChangesPending, super::changes::condition(status)),
         (ConditionType::ZoneRedundant, super::zones::zone_condition(view)),
+        (ConditionType::SiteReady, super::sites::ready_condition(view, &all[0].1)),
+        (ConditionType::SiteRedundant, super::sites::redundancy_condition(view)),
     ];
     status.conditions = all
         .into_iter()
@@ -160,20 +162,7 @@ fn not_ready_reason(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(
         {
             return Some(reported);
         }
-        let reason = match blocker.kind {
-            BlockerKind::Deleting => Reason::Deleting,
-            BlockerKind::Paused => Reason::Paused,
-            BlockerKind::Hibernated => Reason::Hibernated,
-            BlockerKind::Unreachable => Reason::LeaderUnreachable,
-            BlockerKind::QuorumLost => Reason::QuorumLost,
-            BlockerKind::NoLeader if view.unreachable_leader.is_some() => Reason::LeaderUnreachable,
-            BlockerKind::NoLeader => Reason::NoLeader,
-            BlockerKind::ForeignDisks => Reason::ForeignDisks,
-            BlockerKind::InvalidSpec => Reason::InvalidSpec,
-            BlockerKind::RestartBlocked => Reason::RestartBlocked,
-            kind => archive_reason(kind).unwrap_or_else(|| operation_reason(plan)),
-        };
-        return Some((reason, blocker.message.clone()));
+        return Some((blocker_reason(view, plan, blocker.kind), blocker.message.clone()));
     }
     if let Outcome::Blocked(why) = outcome {
         return Some((operation_reason(plan), why.clone()));
@@ -190,7 +179,10 @@ fn not_ready_reason(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(
         return Some((Reason::Rolling, "the StatefulSet was updated: its pods are checked next".to_owned()));
     }
     let wanted = usize::try_from(view.desired.voters()).unwrap_or(usize::MAX);
-    let voters = view.voters();
+    let voters = view.own_voters();
+    if let Some(message) = super::sites::not_listed(view) {
+        return Some((Reason::NotListed, message));
+    }
     let unready_members: Vec<String> = (0..view.desired.replicas)
         .filter(|ordinal| !view.is_ready(*ordinal))
         .map(|ordinal| view.not_ready_reason(ordinal))
@@ -214,6 +206,25 @@ fn not_ready_reason(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(
         .collect();
     (!old.is_empty() && !mutant!(ReadyWhileOutdated))
         .then(|| (Reason::Rolling, format!("not known to have the newest revision: {}", old.join(", "))))
+}
+
+fn blocker_reason(view: &View<'_>, plan: &Plan, kind: BlockerKind) -> Reason {
+    match kind {
+        BlockerKind::Deleting => Reason::Deleting,
+        BlockerKind::Paused => Reason::Paused,
+        BlockerKind::Hibernated => Reason::Hibernated,
+        BlockerKind::Unreachable => Reason::LeaderUnreachable,
+        BlockerKind::QuorumLost => Reason::QuorumLost,
+        BlockerKind::NoLeader if view.unreachable_leader.is_some() => Reason::LeaderUnreachable,
+        BlockerKind::NoLeader => Reason::NoLeader,
+        BlockerKind::ForeignDisks => Reason::ForeignDisks,
+        BlockerKind::InvalidSpec => Reason::InvalidSpec,
+        BlockerKind::RestartBlocked => Reason::RestartBlocked,
+        BlockerKind::SiteUnreachable => Reason::SiteUnreachable,
+        BlockerKind::NotListed => Reason::NotListed,
+        BlockerKind::SpecDiffers => Reason::SpecDiffers,
+        kind => archive_reason(kind).unwrap_or_else(|| operation_reason(plan)),
+    }
 }
 
 /// Volumes that do not have their desired size yet. A volume counts as grown when its capacity shows it.
@@ -257,6 +268,7 @@ fn operation_reason(plan: &Plan) -> Reason {
     match plan.operation.as_ref().map(|o| o.kind) {
         Some(OperationType::Bootstrap) => Reason::Bootstrapping,
         Some(OperationType::Restore) => Reason::Restoring,
+        Some(OperationType::Join) => Reason::Joining,
         Some(OperationType::Wake) => Reason::Waking,
         Some(OperationType::Hibernate) => Reason::Hibernating,
         Some(OperationType::Grow) => Reason::Growing,
@@ -287,6 +299,9 @@ fn available_condition(status: &PaxosClusterStatus, view: &View<'_>) -> Conditio
                 None => format!("members of the log {log} run, and it is not adopted yet"),
             };
             return condition_value(None, Reason::Adopted, message);
+        }
+        if view.desired.spec.sites.is_some() {
+            return condition_value(false, Reason::Joining, "this site has not joined its log yet");
         }
         return condition_value(false, Reason::NotBootstrapped, "the log has not been bootstrapped yet");
     }
@@ -332,13 +347,13 @@ fn available_condition(status: &PaxosClusterStatus, view: &View<'_>) -> Conditio
                 append_unreadable_wal_reasons(view, blocker.message),
             ),
         },
-        (None, Some((ordinal, _))) => condition_value(
+        (None, Some((leader, _))) => condition_value(
             true,
             Reason::QuorumAvailable,
             format!(
                 "{live} of {} voters are reachable, {} leads",
                 voters.len(),
-                view.desired.name.pod(ordinal)
+                view.desired.pod_name(leader)
             ),
         ),
         (None, None) => condition_value(false, Reason::NoLeader, "a leader is being elected"),
@@ -347,7 +362,12 @@ fn available_condition(status: &PaxosClusterStatus, view: &View<'_>) -> Conditio
 
 /// Whether only a user can solve the problem: a rejection, foreign disks, or an obstacle that has lasted longer than the
 /// deadline. The first seconds of an image pull, a crash or a Pending pod do not count.
-fn stalled_condition(view: &View<'_>, plan: &Plan, rejected: Option<&Rejection>) -> ConditionValue {
+fn stalled_condition(
+    view: &View<'_>,
+    plan: &Plan,
+    outcome: &Outcome,
+    rejected: Option<&Rejection>,
+) -> ConditionValue {
     let is_overdue = view.is_overdue(plan.operation.as_ref()) || is_unavailable_past_deadline(view);
     if let Some(rejection) = rejected {
         // A rejection may be permanent, and no other condition names a failed pod that is not a voter.
@@ -390,7 +410,10 @@ fn stalled_condition(view: &View<'_>, plan: &Plan, rejected: Option<&Rejection>)
     if let Some(blocker) = plan.blocker.as_ref().filter(|g| g.kind == BlockerKind::RestartBlocked) {
         return condition_value(true, Reason::RestartBlocked, blocker.message.clone());
     }
-    let what = plan.blocker.as_ref().map_or("a step", |g| &g.message);
+    let what = match outcome {
+        Outcome::Blocked(why) => why,
+        _ => plan.blocker.as_ref().map_or("a step", |g| &g.message),
+    };
     let message = format!("no progress for {} s: {what}", view.desired.deadline_seconds);
     condition_value(true, Reason::ProgressDeadlineExceeded, message)
 }
@@ -516,7 +539,9 @@ fn degraded_condition(view: &View<'_>) -> ConditionValue {
 
 /// Describes a voter that is down, and what will happen to it if its node is gone.
 fn describe_down_voter(view: &View<'_>, member: MemberId) -> String {
-    let Some(ordinal) = view.member_ordinals.get(&member) else { return format!("member {member}") };
+    let Some(ordinal) = view.member_ordinals.get(&member) else {
+        return view.pod_of(member).unwrap_or_else(|| format!("member {member}"));
+    };
     let pod = view.desired.name.pod(*ordinal);
     match view.stranded_since(*ordinal, Some(member)) {
         Some(_) if view.desired.spec.storage.replace_lost.policy == ReplacePolicy::Manual => format!(

@@ -12,6 +12,7 @@ mod history;
 mod jobs;
 mod machines;
 mod restore;
+mod sites;
 #[cfg(test)]
 mod tests;
 mod zones;
@@ -58,7 +59,7 @@ pub fn compose(
         status.config_version = i64::try_from(config.version).ok();
         status.voters = i32::try_from(config.voters().count()).unwrap_or(i32::MAX);
     }
-    status.leader = view.leader.map(|(ordinal, _)| desired.name.pod(ordinal));
+    status.leader = view.leader.map(|(pod, _)| desired.pod_name(pod));
     if let Some((_, leader)) = view.leader {
         status.retention = Some(leader.retention.clone()).filter(|now| *now != RetentionStatus::default());
         status.version = Some(leader.version.clone()).filter(|v| !v.is_empty());
@@ -69,6 +70,7 @@ pub fn compose(
         status.last_index = i64::try_from(last).ok();
     }
     status.members = member_statuses(&view);
+    sites::update(&mut status, &view);
     status.leftover_pvcs = leftover_pvcs(&view);
     status.volume_size = view.smallest_volume_size();
     status.migrating_storage = view.needs_spare();
@@ -104,6 +106,7 @@ fn combine_rejections(view: &View<'_>, rejections: &[Rejection]) -> Option<Rejec
             | Part::Access
             | Part::Backup
             | Part::Restore
+            | Part::Sites
             | Part::History => Reason::InvalidSpec,
         };
         Rejection { reason, message: spec_error.why.to_string() }
@@ -135,6 +138,10 @@ fn record_step(status: &mut PaxosClusterStatus, desired: &Desired, plan: &Plan) 
             let members = members.iter().map(member).collect();
             let settings = Some(settings.unwrap_or(desired.initial_settings()).into());
             status.bootstrap = Some(BootstrapStatus { members, done: false, settings });
+        }
+        Some(Step::JoinLog { cluster }) => {
+            status.cluster_id = Some(cluster.to_string());
+            status.bootstrap = Some(BootstrapStatus { done: true, ..BootstrapStatus::default() });
         }
         Some(Step::ConfirmBootstrap) => {
             status.bootstrap.get_or_insert_default().done = true;
@@ -236,7 +243,7 @@ fn member_status(view: &View<'_>, ordinal: u32) -> MemberStatus {
         incarnation: report.map(|r| number(r.incarnation)),
         pvc_uid: o.pvcs.get(&ordinal).map(|c| c.uid.clone()),
         role,
-        leader: view.leader.is_some_and(|(leader, _)| leader == ordinal),
+        leader: view.leader.is_some_and(|(leader, _)| leader.own() == Some(ordinal)),
         zone: view.zone(ordinal).map(str::to_owned),
         // An unreachable member keeps its last known position, which a user needs after the loss of a quorum.
         chosen_through: report.map(|r| number(r.chosen_through)).or(before.and_then(|m| m.chosen_through)),

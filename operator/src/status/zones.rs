@@ -9,6 +9,10 @@ use crate::plan::{View, majority};
 
 /// Whether a quorum would remain after the loss of any one zone; `None` if zones are neither known nor asked for.
 pub(super) fn zone_condition(view: &View<'_>) -> Option<ConditionValue> {
+    // The zones of other sites are not known here, and `SiteRedundant` says more.
+    if view.desired.has_other_sites() {
+        return None;
+    }
     let voters = view.voters();
     let mut zones: BTreeMap<&str, Vec<MemberId>> = BTreeMap::new();
     for member in &voters {

@@ -55,7 +55,7 @@ pub(super) fn resolve_backup(
     name: &ClusterName,
     mut report: impl FnMut(Invalid),
 ) -> Option<BackupPolicy> {
-    let Backup { url, access, interval, keep, when_behind } = spec.backup.as_ref()?;
+    let Backup { url, name: _, access, interval, keep, when_behind } = spec.backup.as_ref()?;
     let interval_ms = parse_age(interval).filter(|ms| (100..=3_600_000).contains(ms)).or_else(|| {
         report(malformed("backup.interval", interval, "it must be a duration from 100ms to 1h, such as 5s"));
         parse_age(&default_interval())
@@ -66,8 +66,13 @@ pub(super) fn resolve_backup(
             None
         })
     });
-    let location = location(url, name.log_ref().to_string(), access.clone());
+    let location = location(url, format!("{}/{}", name.namespace, archive_name(spec, name)), access.clone());
     Some(BackupPolicy { location, interval_ms, keep_hours, when_behind: *when_behind })
+}
+
+/// The name under which a cluster archives its log.
+fn archive_name<'a>(spec: &'a PaxosClusterSpec, own: &'a ClusterName) -> &'a str {
+    spec.backup.as_ref().and_then(|backup| backup.name.as_deref()).unwrap_or(&own.name)
 }
 
 /// The source of a cluster's log, if the spec names one.
@@ -77,8 +82,8 @@ pub(super) fn resolve_restore(
 ) -> Result<Option<RestoreSource>, Invalid> {
     let Some(from) = &spec.restore_from else { return Ok(None) };
     let RestoreFrom { name, namespace, url, access, cluster_id, until, standby, branch, if_empty } = from;
-    let name =
-        format!("{}/{}", namespace.as_ref().unwrap_or(&own.namespace), name.as_ref().unwrap_or(&own.name));
+    let name = name.as_deref().unwrap_or(archive_name(spec, own));
+    let name = format!("{}/{name}", namespace.as_ref().unwrap_or(&own.namespace));
     let location = match (url, &spec.backup) {
         (Some(url), _) => location(url, name, access.clone()),
         (None, Some(backup)) => location(&backup.url, name, inherit(access.clone(), backup.access.clone())),

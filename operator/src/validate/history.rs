@@ -2,18 +2,19 @@
 
 use super::Invalid;
 use super::quantity::parse_quantity;
-use crate::crd::{Backup, History, PaxosClusterSpec, PaxosClusterStatus, WhenBehind};
+use crate::crd::{History, PaxosClusterSpec, PaxosClusterStatus, WhenBehind};
 use crate::model::settings::Tiering;
 
 /// The tiering settings, unless they are invalid. Puts the pinned backup into `spec` if that has none, or another store.
 pub(super) fn resolve(
     spec: &mut PaxosClusterSpec,
+    name: &str,
     status: Option<&PaxosClusterStatus>,
     mut report: impl FnMut(Invalid),
 ) -> Option<Tiering> {
     if let Some(status) = status
         && let Some(pinned) = status.history.as_ref().and_then(|history| history.pinned_backup.as_ref())
-        && spec.backup.as_ref().is_none_or(|backup| !is_same_store(backup, pinned))
+        && spec.backup.as_ref().is_none_or(|backup| !backup.is_same_archive(pinned, name))
         && !mutant!(PinnedBackupIgnored)
     {
         let advice = match (&status.cluster_id, spec.history.as_ref().is_some_and(|history| history.tiered)) {
@@ -29,11 +30,6 @@ pub(super) fn resolve(
         spec.backup = Some(pinned.clone());
     }
     tiering(spec).map_err(report).ok()
-}
-
-fn is_same_store(a: &Backup, b: &Backup) -> bool {
-    a.url.trim_end_matches('/') == b.url.trim_end_matches('/')
-        && (a.access.endpoint == b.access.endpoint || mutant!(PinIgnoresEndpoint))
 }
 
 fn tiering(spec: &PaxosClusterSpec) -> Result<Tiering, Invalid> {

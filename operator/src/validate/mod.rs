@@ -10,6 +10,7 @@ mod memory;
 mod metadata;
 mod quantity;
 mod retention;
+mod sites;
 mod template;
 
 use std::time::Duration;
@@ -27,11 +28,13 @@ use crate::model::backup::ArchiveLocation;
 use crate::model::backup::ForcedTakeover;
 use crate::model::names::ClusterName;
 use crate::model::settings::{Retention, Settings, Tiering};
+use crate::model::sites::PodRef;
 
 pub use access::{AccessRules, ResolvedGrant};
 pub use backup::{BackupPolicy, RestoreSource};
 pub(crate) use memory::DEFAULT_MEMORY_REQUEST_MIB;
 pub use quantity::parse_quantity;
+pub use sites::{OtherSite, SiteLayout};
 
 /// Smallest volume that holds a log and the disk reserve, in bytes.
 const MIN_STORAGE: u64 = 64 << 20;
@@ -41,12 +44,14 @@ const MIN_STORAGE: u64 = 64 << 20;
 pub struct Desired {
     /// The cluster's location and names.
     pub name: ClusterName,
-    /// The spec as written, but with the backup that a tiered log depends on.
+    /// The spec as written, but with the backup that a tiered log depends on, or that all sites use.
     pub spec: PaxosClusterSpec,
     /// Desired number of members, 0 to 15, including a spare.
     pub replicas: u32,
-    /// Maximum number of voters, including a spare.
+    /// Maximum number of voters at this site, including a spare.
     pub max_voters: u32,
+    /// The sites of the log; `None` if it has none.
+    pub sites: Option<SiteLayout>,
     /// Whether the last member is the spare of a storage migration.
     pub has_spare: bool,
     /// Why `replicas` is higher than in the spec, apart from a spare.
@@ -136,10 +141,36 @@ pub enum Part {
     Restore,
     /// `history`: tiering and the backup that it needs stay as they are.
     History,
+    /// `sites`: the list in force stays, and no log is created or joined.
+    Sites,
 }
 
 impl Desired {
-    /// Desired number of voters.
+    /// Whether the log has members at other sites, or is to get them.
+    pub fn has_other_sites(&self) -> bool {
+        self.sites.as_ref().is_some_and(|sites| !sites.others.is_empty())
+    }
+
+    /// The name of a pod at any site.
+    pub fn pod_name(&self, pod: PodRef) -> String {
+        match pod {
+            PodRef::Own(ordinal) => self.name.pod(ordinal),
+            PodRef::Remote(pod) => {
+                let site = self.sites.as_ref().and_then(|sites| sites.others.get(pod.site));
+                site.map(|site| site.name.pod(pod.ordinal)).unwrap_or_default()
+            }
+        }
+    }
+
+    /// The pod of this name at any site.
+    pub fn find_pod(&self, name: &str) -> Option<PodRef> {
+        match self.name.ordinal_of_pod(name) {
+            Some(ordinal) => Some(PodRef::Own(ordinal)),
+            None => self.sites.as_ref()?.remote_pod(name).map(PodRef::Remote),
+        }
+    }
+
+    /// Desired number of voters at this site.
     pub fn voters(&self) -> u32 {
         self.replicas.min(self.max_voters)
     }
@@ -236,6 +267,9 @@ pub enum Invalid {
     /// A grant is invalid.
     #[error("spec.access: {0}")]
     Access(String),
+    /// The sites are invalid.
+    #[error("spec.sites: {0}; edit the PaxosCluster")]
+    Sites(String),
     /// `restoreFrom` names no store.
     #[error(
         "spec.restoreFrom.url is missing, and there is no spec.backup to take it from; edit the PaxosCluster"
@@ -276,7 +310,10 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
     let max_voters = check_range("maxVoters", spec.max_voters.into(), 1, 15)?;
     let mut errors = Vec::new();
     let mut spec_error = |part, why| errors.push(SpecError { part, why });
-    let tiering = history::resolve(&mut spec, cluster.status.as_ref(), |why| spec_error(Part::History, why));
+    let tiering = history::resolve(&mut spec, &name.name, cluster.status.as_ref(), |why| {
+        spec_error(Part::History, why)
+    });
+    let sites = sites::resolve(&mut spec, &name, cluster.status.as_ref(), |why| spec_error(Part::Sites, why));
     let storage_bytes = storage_bytes(&spec).unwrap_or_else(|why| {
         spec_error(Part::Storage, why);
         0
@@ -308,8 +345,9 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
     let restore = backup::resolve_restore(&spec, &name).map_err(|why| spec_error(Part::Restore, why));
     let (metadata, pvc_metadata) = metadata::resolve(&spec, spec_error);
     Ok(Desired {
-        replicas,
-        max_voters,
+        replicas: sites.as_ref().map_or(replicas, |sites| sites.min_replicas.max(replicas)),
+        max_voters: sites.as_ref().and_then(|sites| sites.own_voters(&name)).unwrap_or(max_voters),
+        sites,
         has_spare: false,
         blocked_scale_down: None,
         image: spec.image.clone().unwrap_or_else(|| image.to_owned()),

@@ -66,6 +66,7 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/operate/sizing.md",
     "docs/operate/tiering.md",
     "docs/operate/zones.md",
+    "docs/operate/sites.md",
     "docs/operate/release.md",
     "docs/operate/gitops.md",
     "docs/operate/sharding.md",

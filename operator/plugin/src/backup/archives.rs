@@ -76,7 +76,7 @@ impl Archives {
         let namespace = self.source_namespace.clone().map_or_else(|| kubectl.current_namespace(), Ok)?;
         let location = ArchiveLocation {
             url: text(&store["url"]).trim_end_matches('/').to_owned(),
-            name: format!("{namespace}/{}", cluster.name),
+            name: format!("{namespace}/{}", store["name"].as_str().unwrap_or(&cluster.name)),
             access: StoreAccess::deserialize(&store)?,
         };
         let command = list_command(&location, self.args.format());

@@ -17,6 +17,12 @@ pub(super) fn run(cluster: &Cluster, choices: &Value, force: bool) -> Result<(),
     cluster.finish_recreation()?;
     let (object, name) = (cluster.object()?, &cluster.name);
     backup_of(&object)?;
+    if object.spec()?.sites.is_some() {
+        return reject(format!(
+            "{name} is a site, and the others may still have the log. If all sites have lost it, delete the others, remove \
+             spec.sites here, and run this again"
+        ));
+    }
     if object.has_log() {
         // An earlier run may have been stopped before it could.
         cluster.revert_restore_from(&object)?;

@@ -134,6 +134,11 @@ impl Restore {
         }
         let mut spec = source.manifest["spec"].as_object().cloned().unwrap_or_default();
         spec.insert("restoreFrom".into(), self.with_choices(from));
+        // The new PaxosCluster has another log, which has neither the sites nor the archive's name of this one.
+        spec.remove("sites");
+        if let Some(Value::Object(backup)) = spec.get_mut("backup") {
+            backup.remove("name");
+        }
         spec.remove("paused");
         // Provided certificates name the original's pods.
         spec.retain(|field, value| {

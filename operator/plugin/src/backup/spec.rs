@@ -10,7 +10,12 @@ use synod_operator::crd::StoreAccess;
 
 /// The backup that the members of a PaxosCluster use, which must have one.
 pub(super) fn backup_of(object: &ClusterObject) -> Result<&Value, PluginError> {
-    match object.raw_status("history").get("pinnedBackup").unwrap_or(object.raw_spec("backup")) {
+    let own = object.raw_spec("backup");
+    // A site whose spec names another archive than the log's uses the log's.
+    let is_other =
+        |shared: &&Value| ["url", "endpoint", "name"].iter().any(|field| shared[field] != own[field]);
+    let shared = object.raw_status("sites").get("backup").filter(is_other);
+    match object.raw_status("history").get("pinnedBackup").or(shared).unwrap_or(own) {
         backup @ Value::Object(_) => Ok(backup),
         _ => reject(format!(
             "{} has no backup: set spec.backup.url, such as s3://BUCKET/synod; see `kubectl explain paxos.spec.backup`",
@@ -24,7 +29,8 @@ pub(super) fn restore_from(source: &ClusterObject) -> Result<Value, PluginError>
     let backup = backup_of(source)?;
     let mut from = json!(StoreAccess::deserialize(backup)?);
     from["url"] = backup["url"].clone();
-    (from["name"], from["namespace"]) = (source.name().into(), source.namespace().into());
+    (from["name"], from["namespace"]) =
+        (backup["name"].as_str().unwrap_or(source.name()).into(), source.namespace().into());
     Ok(from)
 }
 

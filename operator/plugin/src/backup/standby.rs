@@ -85,6 +85,8 @@ impl Standby {
         let backup = backup_of(&object).or_else(|_| backup_of(source))?;
         let mut spec = json!({ "backup": backup });
         if object.spec()?.backup.is_none() {
+            // The standby becomes another log, with a directory of its own.
+            spec["backup"]["name"] = Value::Null;
             eprintln!("... copying spec.backup to {name}; add it to its manifest too");
         }
         if let Some(access) = moved_access(source, &object).filter(|_| !keep_grants) {

@@ -15,13 +15,15 @@ use crate::plan::tests::fixture::{Fixture, desired};
 type Change = fn(&mut PaxosClusterSpec);
 
 /// Fields whose effect appears only with time or after other steps, and the tests that cover them.
-const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 21] = [
+const FIELDS_TESTED_ELSEWHERE: [(&str, &str); 23] = [
     ("tls.operatorSecretName", "tls_secrets_of_cert_manager_are_used_and_renewed"),
     ("queues", "removed_queue_is_kept_and_removed_schedule_is_deleted"),
     ("schedules", "removed_queue_is_kept_and_removed_schedule_is_deleted"),
     ("history.tiered", "tiering_follows_the_spec_without_a_restart"),
     ("history.localBytes", "tiering_follows_the_spec_without_a_restart"),
     ("leader.preferredZones", "leadership_returns_to_the_best_zone_after_a_failure"),
+    ("sites.logId", "site_with_a_wrong_log_id_creates_no_log"),
+    ("sites.list", "log_moves_and_becomes_an_ordinary_one"),
     ("maxVoters", "members_beyond_max_voters_do_not_vote"),
     ("access.caRotationDelay", "members_use_a_new_ca_only_after_clients_have_it"),
     ("access.external.dnsNames", "certificates_get_the_names_that_clients_dial"),
@@ -97,6 +99,7 @@ fn backup_changes() -> Vec<(&'static str, Change)> {
     }
     vec![
         ("backup.url", |s| s.backup = store(json!({}))),
+        ("backup.name", |s| s.backup = store(json!({ "name": "a" }))),
         ("backup.endpoint", |s| s.backup = store(json!({ "endpoint": "http://a" }))),
         ("backup.region", |s| s.backup = store(json!({ "region": "a" }))),
         ("backup.virtualHosted", |s| s.backup = store(json!({ "virtualHosted": true }))),
@@ -247,6 +250,8 @@ fn every_field_of_the_schema_has_a_test() {
         include_str!("../../../../tests/sim/operator/tests/scenarios/takeover.rs"),
         include_str!("../../../../tests/sim/operator/tests/scenarios/tiering.rs"),
         include_str!("../../../../tests/sim/operator/tests/scenarios/zones.rs"),
+        include_str!("../../../../tests/sim/operator/tests/scenarios/sites/joining.rs"),
+        include_str!("../../../../tests/sim/operator/tests/scenarios/sites/moves.rs"),
         include_str!("../../../../tests/kubernetes/e2e/tests/certificates.rs"),
         include_str!("../../plan/tests/replacement.rs"),
         include_str!("../../plan/tests/volumes.rs"),

@@ -17,6 +17,10 @@ pub(super) async fn limit_autoscaler(
     cluster: &PaxosCluster,
     objects: &ClusterObjects,
 ) {
+    // A site keeps the members that its voters need anyway, and the others are only learners.
+    if desired.has_other_sites() {
+        return;
+    }
     let status = status_of(cluster);
     let confirmed = cluster.annotations().get(ANNOTATION_MIN_REPLICAS).and_then(|text| text.parse().ok());
     let size = objects.set.as_ref().and_then(|set| set.applied_size).filter(|size| *size > 0);
@@ -52,7 +56,8 @@ pub(super) fn add_spare(desired: &mut Desired, status: &PaxosClusterStatus) {
     if status.migrating_storage && (1..MAX_MEMBERS).contains(&desired.replicas) {
         desired.has_spare = true;
         desired.replicas += 1;
-        desired.max_voters += 1;
+        // A site without votes has no voter that the spare could stand in for.
+        desired.max_voters += u32::from(desired.max_voters > 0);
     }
 }
 

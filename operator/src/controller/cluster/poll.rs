@@ -104,7 +104,9 @@ impl LeaderPoll {
         delay: Duration,
     ) -> Option<LeaderPoll> {
         let view = View::new(&desired, &observation.observed);
-        let (ordinal, report) = view.leader.filter(|_| view.voters().len() >= 3)?;
+        // The voters of a log with several sites wait for the permit to stop, whatever the budget allows.
+        let (pod, report) = view.leader.filter(|_| view.voters().len() >= 3 && !desired.has_other_sites())?;
+        let ordinal = pod.own()?;
         let leader = target(
             &desired,
             ordinal,

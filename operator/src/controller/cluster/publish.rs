@@ -123,9 +123,8 @@ pub(crate) async fn publish_condition_events(
     new: &PaxosClusterStatus,
 ) {
     let old = status_of(cluster);
-    for kind in
-        ["Ready", "Available", "Stalled", "Degraded", "Contested", "AccessReady", "BackupReady", "JobsReady"]
-    {
+    let good = ["Ready", "Available", "AccessReady", "BackupReady", "JobsReady", "SiteReady"];
+    for kind in good.into_iter().chain(["Stalled", "Degraded", "Contested"]) {
         let find = |s: &PaxosClusterStatus| s.conditions.iter().find(|c| c.type_ == kind).cloned();
         let (Some(now), before) = (find(new), find(&old)) else { continue };
         let bad = ["Stalled", "Degraded", "Contested"].contains(&kind) == (now.status == "True");
@@ -133,10 +132,7 @@ pub(crate) async fn publish_condition_events(
         let has_flipped = before.as_ref().map(|c| c.status.as_str()) != Some(now.status.as_str())
             || (bad && other_reason && kind != "Ready");
         // At the start, the cluster is not ready, stalled or degraded yet, which is not worth an Event.
-        if !has_flipped
-            || (before.is_none()
-                && (bad == ["Ready", "Available", "AccessReady", "BackupReady", "JobsReady"].contains(&kind)))
-        {
+        if !has_flipped || (before.is_none() && bad == good.contains(&kind)) {
             continue;
         }
         let is_first_election = now.reason == Reason::NoLeader.as_str()

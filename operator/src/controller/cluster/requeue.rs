@@ -120,6 +120,7 @@ fn backoff_range(blocker: BlockerKind) -> (Duration, Duration) {
         | BlockerKind::ApplicationNotReady
         | BlockerKind::Restoring
         | BlockerKind::SourceRunning
+        | BlockerKind::VotersMissing
         | BlockerKind::NoSuccessor => (Duration::from_millis(400), Duration::from_secs(5)),
         BlockerKind::PodsStarting
         | BlockerKind::PodsStopping
@@ -130,6 +131,9 @@ fn backoff_range(blocker: BlockerKind) -> (Duration, Duration) {
         | BlockerKind::RestartBlocked
         | BlockerKind::RestoreBlocked
         | BlockerKind::StoreUnavailable
+        | BlockerKind::SiteUnreachable
+        | BlockerKind::NotListed
+        | BlockerKind::SpecDiffers
         | BlockerKind::Unreachable => (Duration::from_secs(1), POLL_INTERVAL),
     }
 }

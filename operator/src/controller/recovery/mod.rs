@@ -252,7 +252,7 @@ impl TargetCluster {
             observed.pods.iter().filter(|(o, p)| is_unreachable(o) && p.sidecar_ready && !p.deleting);
         Cluster {
             id: observed.status.cluster_id.as_deref().and_then(|id| id.parse().ok()),
-            reports: observed.reports.iter().map(|(ordinal, r)| (pod(ordinal), r.clone())).collect(),
+            reports: observed.all_reports().map(|(pod, r)| (self.desired.pod_name(pod), r.clone())).collect(),
             unreachable: observed
                 .unreachable
                 .iter()
@@ -372,11 +372,9 @@ impl TargetCluster {
 
     fn report(&self, pod: &str, planned: &PlanRecoveryResponse) -> RecoveryReport {
         let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
-        let reports = &self.observation.observed.reports;
-        let home =
-            |member: u64| reports.iter().find(|(_, r)| r.member.0 == member).map(|(ordinal, _)| *ordinal);
+        let home = |member: u64| self.observation.observed.report_of(MemberId(member));
         let survivors = planned.survivors.iter().map(|survivor| SurvivorStatus {
-            pod: home(survivor.member).map(|ordinal| self.desired.name.pod(ordinal)).unwrap_or_default(),
+            pod: home(survivor.member).map(|(pod, _)| self.desired.pod_name(pod)).unwrap_or_default(),
             member_id: MemberId(survivor.member).to_string(),
             chosen_through: number(survivor.chosen_through),
             last_slot: number(survivor.last_slot),

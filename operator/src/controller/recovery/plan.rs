@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 use crate::crd::{PaxosRecoverySpec, PaxosRecoveryStatus, Phase, RecoveryOrder, RecoveryReport};
-use crate::model::names::{ClusterId, MemberId};
+use crate::model::names::{ClusterId, MemberId, site_of_pod};
 use crate::model::observation::{Config, MemberState, Report};
 use crate::plan::majority;
 
@@ -284,14 +284,16 @@ fn check_survivors(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> 
 /// Requests the report from the most up-to-date survivor, so that the least data has to be sent to it.
 fn request_report(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Plan {
     let named = survivors(spec);
-    let known = cluster.reports.iter().filter(|(_, r)| named.contains(&r.member));
+    // The new log begins at this site. Survivors at other sites only send what they have.
+    let is_own = |pod: &str| site_of_pod(pod) == spec.cluster_ref.name;
+    let known = cluster.reports.iter().filter(|(pod, r)| is_own(pod) && named.contains(&r.member));
     let best = known.max_by_key(|(pod, r)| (r.chosen_through, std::cmp::Reverse(*pod)));
     match best {
         Some((pod, _)) => {
             let message = format!("{pod} reads what the survivors have");
             Plan::step(Phase::Waiting, message, Step::RequestReport { pod: pod.clone() })
         }
-        None => Plan::wait(Phase::Waiting, "no survivor is reachable"),
+        None => Plan::wait(Phase::Waiting, "no survivor of this PaxosCluster is reachable"),
     }
 }
 

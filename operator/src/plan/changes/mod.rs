@@ -11,13 +11,13 @@ mod placeholders;
 mod record;
 mod retention;
 mod selectors;
+mod sites;
 
 use k8s_openapi::jiff::Timestamp;
 use kube::ResourceExt;
-use serde_json::json;
 use synod_proto::admin::v1::{JobDeclarationResults, SpecRecord};
 
-use crate::crd::{ChangesStatus, DeclarationState, PaxosCluster};
+use crate::crd::{ChangesStatus, DeclarationState, PaxosCluster, describe_sites};
 use crate::model::names::ANNOTATION_CONFIRM;
 use crate::model::observation::Report;
 use crate::model::settings::RetentionSettings;
@@ -28,12 +28,16 @@ pub use jobs::{JobReview, PartialUpdate, declaration, declared_start};
 pub use limits::with_limits_in_force;
 pub use placeholders::{NewPlaceholder, Origin, Placeholders};
 use record::Record;
+pub(crate) use sites::read_sites;
+pub(super) use sites::with_primary;
 
 /// What may be applied now, and what waits.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Review {
     /// The new record, if it differs. The log must have it before anything else is applied.
     pub record: Option<SpecRecord>,
+    /// The list of sites in that record, if it differs.
+    pub new_sites: Option<String>,
     /// The retention to set, in this order.
     pub retention: Vec<RetentionSettings>,
     /// How that differs from the log's retention.
@@ -54,6 +58,11 @@ pub enum ReviewError {
         "the leader reports no settings that this version understands: use the same version of the sidecar"
     )]
     Unsupported,
+    /// Another site decides.
+    #[error(
+        "only the primary site {0} applies the list of sites, the settings, the retention, the queues and the schedules"
+    )]
+    NotPrimary(String),
     /// The record is not one of this operator.
     #[error("the operator's record in the log cannot be read: {0}")]
     Record(#[from] serde_json::Error),
@@ -76,6 +85,12 @@ pub fn review(
         return Err(ReviewError::Unsupported);
     };
     let mut stored = Record::parse(&encoded.data)?;
+    if let Some(sites) = stored.sites_of(id)
+        && sites.primary_uid != desired.name.uid
+        && !mutant!(EverySiteIsPrimary)
+    {
+        return Err(ReviewError::NotPrimary(sites.primary.clone()));
+    }
     let relation = relation(cluster, &stored);
     inject!(
         FormerDeclarationsForgotten,
@@ -103,6 +118,7 @@ pub fn review(
     };
     let retention = retention::review(&mut gate, &live, &wanted, leader.last_index == 0);
     limits::review(&mut gate, &cluster.spec);
+    sites::review(&mut gate, desired, leader, encoded);
     let jobs = jobs::review(&mut gate, &cluster.spec, log, leader.format_level);
 
     let Gate { mut record, pending, permitted, .. } = gate;
@@ -117,10 +133,11 @@ pub fn review(
         Some(next) => retention::differences(&live, next),
         None => Vec::new(),
     };
-    let has_changed = record != stored;
-    let encode = || SpecRecord { version: encoded.version + 1, data: json!(record).to_string().into() };
+    let new_list = record.sites.as_ref().map(|sites| describe_sites(&sites.list));
+    let old_list = stored.sites_of(id).map(|sites| describe_sites(&sites.list));
     Ok(Review {
-        record: has_changed.then(encode),
+        record: (record != stored).then(|| record.encode_after(encoded)),
+        new_sites: new_list.filter(|list| Some(list) != old_list.as_ref()),
         retention_differences,
         retention,
         jobs,

@@ -3,6 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use serde_json::json;
+use synod_proto::admin::v1::SpecRecord;
+
+use crate::crd::SiteRecord;
 
 /// The number of used confirmations that are remembered.
 const MAX_USED_CONFIRMATIONS: usize = 1_024;
@@ -29,12 +33,26 @@ pub(super) struct Record {
     pub(super) permitted: BTreeSet<String>,
     /// The ids that were permitted once, oldest first. No later change gets one of them.
     pub(super) used: Vec<String>,
+    /// The sites. They are a second JSON document after the first, because an operator that does not know them would drop an
+    /// unknown field when it writes the record. This way it fails to parse the record, and changes nothing.
+    #[serde(skip)]
+    pub(super) sites: Option<SiteRecord>,
 }
 
 impl Record {
     /// Parses the stored form, which is empty in a new log.
     pub(super) fn parse(data: &[u8]) -> Result<Record, serde_json::Error> {
-        if data.is_empty() { Ok(Record::default()) } else { serde_json::from_slice(data) }
+        let mut documents = serde_json::Deserializer::from_slice(data).into_iter::<Record>();
+        let record = documents.next().transpose()?.unwrap_or_default();
+        let rest = &data[documents.byte_offset()..];
+        let sites = if rest.is_empty() { None } else { Some(serde_json::from_slice(rest)?) };
+        Ok(Record { sites, ..record })
+    }
+
+    /// The stored form that replaces `previous`.
+    pub(super) fn encode_after(&self, previous: &SpecRecord) -> SpecRecord {
+        let sites = self.sites.as_ref().map(|sites| json!(sites).to_string()).unwrap_or_default();
+        SpecRecord { version: previous.version + 1, data: format!("{}{sites}", json!(self)).into() }
     }
 
     /// Marks the ids as used that were permitted in `former`, and whose changes are now complete or reverted.

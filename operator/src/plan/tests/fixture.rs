@@ -41,6 +41,7 @@ pub(crate) fn empty_observation() -> Observed {
         observed_since: Timestamp::from_second(900_000).unwrap(),
         fresh_id: Uuid::from_bytes(LOG.0),
         generation: 1,
+        sites: Default::default(),
         deleting: false,
         has_finalizer: false,
         orphans: false,
@@ -474,7 +475,14 @@ fn step_summary(step: &Step) -> String {
         Step::ReturnLeadership { to, .. } => format!("return to {to}"),
 
         Step::ChangeSettings { .. } => "settings".into(),
-        Step::TransferLeader { from, to, .. } => format!("transfer {from}->{to}"),
+        Step::TransferLeader { from, to, .. } => {
+            format!("transfer {}->{}", from.own().unwrap(), to.own().unwrap())
+        }
+        Step::JoinLog { .. }
+        | Step::RecordSites
+        | Step::PromoteSite { .. }
+        | Step::DemoteDroppedVoter(..)
+        | Step::RemoveDroppedMember(..) => step.as_str().into(),
         Step::TakeLeadership { ordinal, .. } => format!("lead {ordinal}"),
         Step::Renew { ordinal, .. } => format!("renew {ordinal}"),
         Step::DeletePod { ordinal, .. } => format!("delete pod {ordinal}"),

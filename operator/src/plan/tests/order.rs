@@ -92,7 +92,7 @@ fn settings_change_in_one_request_to_the_leader() {
     (wanted.leases, wanted.heartbeat_ms) = (true, 50);
     let plan = f.next_plan();
     let Some(Step::ChangeSettings { via, version, settings, .. }) = plan.step else { panic!("{plan:?}") };
-    assert_eq!((via, version, settings), (1, 1, f.desired.settings));
+    assert_eq!((via.own(), version, settings), (Some(1), 1, f.desired.settings));
 }
 
 #[test]

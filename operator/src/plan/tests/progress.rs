@@ -71,7 +71,7 @@ fn leadership_goes_to_a_member_with_space() {
     let mut f = Fixture::formed(3);
     f.report(1).disk_space = DiskSpace::Full;
     let successor =
-        |f: &Fixture| View::new(&f.desired, &f.observed).next_leader(0).map(|(ordinal, _)| ordinal);
+        |f: &Fixture| View::new(&f.desired, &f.observed).next_leader(0.into()).and_then(|(pod, _)| pod.own());
     assert_eq!(successor(&f), Some(2));
     f.report(2).disk_space = DiskSpace::Full;
     assert_eq!(successor(&f), Some(1), "as long as there is one");
@@ -88,7 +88,7 @@ fn only_a_user_returns_leadership_to_a_member_that_gave_it_up() {
     assert_eq!(f.next_plan().step, None);
 
     let successor =
-        |f: &Fixture| View::new(&f.desired, &f.observed).next_leader(0).map(|(ordinal, _)| ordinal);
+        |f: &Fixture| View::new(&f.desired, &f.observed).next_leader(0.into()).and_then(|(pod, _)| pod.own());
     assert_eq!(successor(&f), Some(2));
     f.peer(2).gave_up_leadership = true;
     assert_eq!(successor(&f), Some(1), "a restart of the leader needs a successor all the same");

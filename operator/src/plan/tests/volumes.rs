@@ -40,7 +40,7 @@ fn pending_file_system_resize_causes_one_roll() {
     }
     let plan = f.next_plan();
     assert!(
-        matches!(plan.step, Some(Step::TransferLeader { from: 0, .. })),
+        matches!(plan.step, Some(Step::TransferLeader { from: crate::model::sites::PodRef::Own(0), .. })),
         "the leader comes last: {plan:?}"
     );
     f.pod(0).created = Some(f.observed.now);

@@ -7,12 +7,12 @@ use crate::plan::View;
 
 /// Says so if a member has no working link to the current leader. A link to a former leader belongs to a failover.
 pub(super) fn broken_link(view: &View<'_>, member: MemberId) -> Option<String> {
-    let (ordinal, leader) = view.leader?;
-    let report = view.observed.reports.values().find(|report| report.member == member)?;
+    let (pod, leader) = view.leader?;
+    let (_, report) = view.observed.report_of(member)?;
     if report.state != MemberState::Active || report.unreachable_leader != Some(leader.member) {
         return None;
     }
-    let leader = view.desired.name.pod(ordinal);
+    let leader = view.desired.pod_name(pod);
     Some(format!("it cannot reach the leader {leader}: check the network between the two pods on port 7400"))
 }
 
@@ -34,8 +34,7 @@ pub(super) fn lagging_voters(view: &View<'_>) -> Option<(Reason, String)> {
     };
     let mut lagging = Vec::new();
     for peer in leader.peers.iter().filter(|peer| voters.contains(&peer.member)) {
-        let Some(ordinal) = view.member_ordinals.get(&peer.member) else { continue };
-        let pod = view.desired.name.pod(*ordinal);
+        let Some(pod) = view.pod_of(peer.member) else { continue };
         let was_reported = reported.is_some_and(|condition| condition.message.contains(&format!("{pod} (")));
         let has_recovered = peer.caught_up && !peer.lags_far();
         if view.observed.falling_behind.contains(&peer.member) || (was_reported && !has_recovered) {

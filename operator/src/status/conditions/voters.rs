@@ -59,7 +59,10 @@ fn shared_node_condition(view: &View<'_>) -> Option<ConditionValue> {
 
 /// With one or two voters the disruption budget allows no eviction.
 fn blocked_drains_condition(view: &View<'_>) -> Option<ConditionValue> {
-    let (voters, wanted) = (view.voters().len(), view.desired.voters() - u32::from(view.desired.has_spare));
+    let (voters, wanted) = match view.site_record().filter(|_| view.desired.has_other_sites()) {
+        Some(record) => (view.voters().len(), record.list.iter().map(|site| site.voters).sum()),
+        None => (view.voters().len(), view.desired.voters().saturating_sub(view.desired.has_spare.into())),
+    };
     if !(1..=2).contains(&voters) || view.desired.spec.disruption.budget != Budget::Quorum {
         return None;
     }

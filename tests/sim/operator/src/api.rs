@@ -10,6 +10,7 @@ use std::sync::{Arc, OnceLock};
 use kube::api::ObjectMeta;
 use serde_json::{Value, json};
 use synod_operator::build::content_hash;
+use synod_operator::model::names::site_of_pod;
 
 use patch::{
     apply_fields, check_strategy, check_version, completes_deletion, has_finalizers, merge_patch,
@@ -299,7 +300,8 @@ impl Server {
         if !exempt && self.count_budgets(&pod) > 1 {
             return error(500, "This pod has more than one PodDisruptionBudget");
         }
-        let budget = self.object(BUDGET).filter(|b| budget_selects_pod(b, &pod));
+        let budget_path = of_site(BUDGET, site_of_pod(pod["metadata"]["name"].as_str().unwrap_or_default()));
+        let budget = self.object(&budget_path).filter(|b| budget_selects_pod(b, &pod));
         if let (Some(budget), false) = (budget, exempt) {
             let status = &budget["status"];
             let number = |key: &str| status[key].as_i64().unwrap_or(0);
@@ -315,7 +317,7 @@ impl Server {
                 next["status"]["disruptionsAllowed"] = (number("disruptionsAllowed") - 1).into();
                 next["status"]["disruptedPods"][pod["metadata"]["name"].as_str().unwrap_or_default()] =
                     format_timestamp(self.now).into();
-                self.store(BUDGET, next);
+                self.store(&budget_path, next);
             }
         }
         self.delete(path, options)
@@ -410,6 +412,11 @@ fn objects_in_collection<'a>(
     let prefix = format!("{collection}/");
     let from = objects.range::<str, _>((Bound::Included(prefix.as_str()), Bound::Unbounded));
     from.take_while(move |(path, _)| path.starts_with(&prefix))
+}
+
+/// The path of the object that corresponds to one of `demo`, such as [`SET`], at another site.
+pub fn of_site(path: &str, site: &str) -> String {
+    path.replace("/demo", &format!("/{site}"))
 }
 
 /// A time in the format of the API.

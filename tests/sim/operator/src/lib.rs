@@ -14,6 +14,7 @@
 //! | [`invariants`] | what must always hold |
 //! | [`nemesis`] | injects faults and user actions |
 //! | [`manifests`] | a user who edits, reverts and applies old manifests, also across restores |
+//! | [`sites`] | several PaxosClusters around one log, each with its own operator |
 //! | [`faults`] | the kinds of faults, and how often each took effect |
 //! | [`run`], [`sweep`] | one seed or scenario; many seeds |
 //!
@@ -29,6 +30,7 @@ pub mod nemesis;
 pub mod operator;
 pub mod releases;
 pub mod run;
+pub mod sites;
 pub mod sweep;
 pub mod trace;
 pub mod world;

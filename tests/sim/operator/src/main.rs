@@ -42,6 +42,15 @@ enum Command {
         #[arg(long, default_value_t = 1)]
         first: u64,
     },
+    /// Run seeds of a log with several sites, until one violates an invariant.
+    Sites {
+        /// Run this many seeds.
+        #[arg(long, default_value_t = 100)]
+        seeds: u64,
+        /// The first seed.
+        #[arg(long, default_value_t = 1)]
+        first: u64,
+    },
     /// Activate each mutant in turn, and print a seed that kills it.
     Mutants {
         /// Try this many seeds with each.
@@ -77,6 +86,7 @@ fn main() -> anyhow::Result<()> {
     match arguments.command {
         Command::Sweep(sweep) => sweep_seeds(&sweep, mutant),
         Command::Manifests { seeds, first } => run_manifests(first, seeds, mutant),
+        Command::Sites { seeds, first } => run_sites(first, seeds, mutant),
         Command::Explain { seed } => explain_seed(seed, mutant),
         Command::Mutants { seeds, names } => print_mutant_kills(seeds, &names),
     }
@@ -166,6 +176,23 @@ fn run_manifests(first: u64, count: u64, mutant: Option<Mutant>) -> anyhow::Resu
             synod_opsim::manifests::run(seed).and_then(|_| synod_opsim::releases::run(seed))
         {
             bail!("seed {seed}: {violation}");
+        }
+    }
+    println!("{count} seeds, no violation");
+    Ok(())
+}
+
+/// Prints the trace of the first seed that violates an invariant.
+fn run_sites(first: u64, count: u64, mutant: Option<Mutant>) -> anyhow::Result<()> {
+    mutants::activate(mutant);
+    for (done, seed) in (first..first.saturating_add(count)).enumerate() {
+        let outcome = synod_opsim::sites::run_seed(seed, true);
+        if let Some(violation) = outcome.violation {
+            outcome.lines.iter().for_each(|line| println!("{line}"));
+            bail!("seed {seed}: {}: {}", violation.invariant, violation.evidence);
+        }
+        if done % 10 == 9 {
+            eprintln!("{} of {count} seeds", done + 1);
         }
     }
     println!("{count} seeds, no violation");

@@ -8,12 +8,13 @@ mod backup;
 mod bootstrap;
 mod jobs;
 mod leader;
+mod permit;
 mod requests;
 mod tiering;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_operator::model::names::{ClusterId, MemberId};
+use synod_operator::model::names::{ClusterId, MemberId, site_of_pod};
 use synod_operator::model::observation::{Config, ConfigMember, MemberState};
 use synod_operator::model::settings::{Policy, Settings, VersionedSettings};
 use synod_proto::v1::ListMachinesResponse;
@@ -159,6 +160,8 @@ pub struct Log {
     pub last_demoted: Option<(MemberId, i64)>,
     /// Time since which there is no leader.
     pub leaderless_since: Option<i64>,
+    /// The holder of the permit to stop, and the time at which that expires.
+    permit: Option<(MemberId, i64)>,
     operations: BTreeSet<Uuid>,
 }
 
@@ -178,6 +181,7 @@ impl Log {
             pending_until: 0,
             last_demoted: None,
             leaderless_since: None,
+            permit: None,
             operations: BTreeSet::new(),
         }
     }
@@ -212,6 +216,8 @@ pub struct Members {
     pub format_level: Option<u32>,
     /// Pods whose peer ports are partitioned.
     pub partitioned: BTreeSet<String>,
+    /// The pairs of sites that cannot reach each other, in both orders.
+    pub cut_sites: BTreeSet<(String, String)>,
     /// Pods whose disks hang, so that they store nothing new.
     pub hung: BTreeSet<String>,
     /// The version of the grants that each pod's member has loaded.
@@ -328,7 +334,24 @@ impl Members {
     }
 
     fn can_connect(&self, a: &str, b: &str) -> bool {
-        a == b || (!self.partitioned.contains(a) && !self.partitioned.contains(b))
+        a == b
+            || (!self.partitioned.contains(a) && !self.partitioned.contains(b) && !self.are_sites_cut(a, b))
+    }
+
+    fn are_sites_cut(&self, a: &str, b: &str) -> bool {
+        let site = |uid: &str| self.processes.get(uid).map(|process| site_of_pod(&process.pod).to_owned());
+        !self.cut_sites.is_empty() && site(a).zip(site(b)).is_some_and(|pair| self.cut_sites.contains(&pair))
+    }
+
+    /// Whether some voter could lead a quorum now.
+    pub fn can_elect(&self, log: &Log) -> bool {
+        let mut voters = log.voters().into_iter().filter_map(|voter| self.process_of(voter));
+        voters.any(|(uid, process)| self.is_acknowledging(uid, process.member) && self.has_quorum(log, uid))
+    }
+
+    /// Whether a member is active, and reaches the leader of its log.
+    pub fn follows_leader(&self, log: ClusterId, member: MemberId) -> bool {
+        self.leader_process(log).is_some_and(|(leader, _)| self.is_acknowledging(leader, member))
     }
 
     /// Whether a member's disk is intact, so that it still knows what it promised.

@@ -165,6 +165,8 @@ pub struct Operator {
     pub watch_down_until: Option<i64>,
     /// Delay of its watches in seconds.
     pub lag: i64,
+    /// The name of its PaxosCluster.
+    site: &'static str,
     queue: PendingCalls,
     reconcile: Option<ReconcileFuture>,
     again: bool,
@@ -176,6 +178,11 @@ pub struct Operator {
 impl Operator {
     /// A newly started process.
     pub fn new(clock: &Arc<Mutex<Clock>>, server: &Server, now: i64) -> Operator {
+        Operator::of_site("demo", clock, server, now)
+    }
+
+    /// A newly started process, in the Kubernetes cluster of a site.
+    pub fn of_site(site: &'static str, clock: &Arc<Mutex<Clock>>, server: &Server, now: i64) -> Operator {
         let queue = PendingCalls::default();
         let given = || Arc::new(SimulatedEnvironment { clock: Arc::clone(clock), queue: Arc::clone(&queue) });
         let settings = Settings {
@@ -195,6 +202,7 @@ impl Operator {
             paused_until: now,
             watch_down_until: None,
             lag: 0,
+            site,
             queue,
             reconcile: None,
             again: false,
@@ -213,9 +221,9 @@ impl Operator {
 
     /// Starts a reconcile.
     pub fn begin(&mut self, seen: ReadHorizon) {
-        let context = Arc::clone(&self.context);
+        let (context, site) = (Arc::clone(&self.context), self.site);
         self.reconcile =
-            Some(Box::pin(async move { reconcile(&context, crate::api::NAMESPACE, "demo").await }));
+            Some(Box::pin(async move { reconcile(&context, crate::api::NAMESPACE, site).await }));
         (self.seen, self.due, self.again) = (Some(seen), None, false);
     }
 
@@ -259,7 +267,7 @@ impl Operator {
     fn end(&mut self, result: Result<Option<Duration>, Error>) -> Progress {
         (self.reconcile, self.seen) = (None, None);
         let why = result.as_ref().err().map(ToString::to_string);
-        let pause = requeue_after(&self.context, crate::api::NAMESPACE, "demo", &self.uid, &result);
+        let pause = requeue_after(&self.context, crate::api::NAMESPACE, self.site, &self.uid, &result);
         Progress::Ends(Some(if self.again { Duration::ZERO } else { pause }), why)
     }
 
@@ -325,8 +333,8 @@ impl Operator {
 
     /// Whether a change of an object triggers a reconcile. For a PaxosCluster, only changes by users do.
     fn triggers_reconcile(&mut self, path: &str, object: &Object) -> bool {
-        if path != crate::api::CLUSTER {
-            return object["metadata"]["labels"][LABEL_CLUSTER] == "demo";
+        if path.split_once("/paxosclusters/").is_none_or(|(_, name)| name != self.site) {
+            return object["metadata"]["labels"][LABEL_CLUSTER] == self.site;
         }
         self.uid = crate::world::uid(object);
         let last_spec_hash = synod_operator::context::watch_cache::spec_hash(&metadata(object));

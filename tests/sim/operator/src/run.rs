@@ -72,7 +72,7 @@ pub fn run(seed: u64, keep: bool) -> Outcome {
     runtime().block_on(simulate(seed, keep))
 }
 
-fn runtime() -> tokio::runtime::Runtime {
+pub(crate) fn runtime() -> tokio::runtime::Runtime {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
     runtime
         .unwrap_or_else(|error| unreachable!("a single-threaded runtime without I/O always starts: {error}"))

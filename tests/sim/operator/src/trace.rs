@@ -51,6 +51,11 @@ impl Trace {
         self.hash.digest()
     }
 
+    /// The last of the kept lines.
+    pub fn tail(&self, count: usize) -> String {
+        self.lines[self.lines.len().saturating_sub(count)..].join("\n")
+    }
+
     /// The kept lines.
     pub fn into_lines(self) -> Vec<String> {
         self.lines

@@ -2,6 +2,7 @@
 //! scheduler in each second.
 
 mod nodes;
+mod termination;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,7 +14,7 @@ use synod_sim::random::Random;
 
 use crate::api::{
     BUDGET, CLUSTER, CONFIG_MAP, NODES, PODS, SET, Server, VOLUMES, budget_selects_pod, format_timestamp,
-    is_ready,
+    is_ready, of_site,
 };
 use crate::faults::{Fault, FaultCounts};
 use crate::members::Members;
@@ -24,10 +25,6 @@ pub const MAX_REPORTING_LAG: i64 = 8_000;
 pub const USER_CREATED: &str = "example.com/by-hand";
 /// The name of a ConfigMap, ServiceAccount, node pool or storage class that does not exist.
 pub const ABSENT: &str = "absent";
-/// Time that a pod needs to stop, in milliseconds.
-const POD_STOP_DURATION: i64 = 2_000;
-/// Time for which an application keeps using its socket before that.
-const APPLICATION_SHUTDOWN: i64 = 3_000;
 
 /// A machine.
 #[derive(Clone, Debug)]
@@ -72,6 +69,12 @@ pub struct World {
     pub server: Server,
     /// The members.
     pub members: Members,
+    /// The names of the PaxosClusters. Several sites of one log share this API server, but no operator reads another's objects.
+    pub sites: Vec<&'static str>,
+    /// The pods whose processes run on although their objects are gone, as those of a site beside its copy.
+    pub detached: BTreeSet<String>,
+    /// The last time at which a member was stopped because it had waited too long for the permit.
+    pub permit_timed_out_at: i64,
     /// The machines.
     pub nodes: BTreeMap<String, Node>,
     /// The behaviour of this Kubernetes.
@@ -89,7 +92,10 @@ pub struct World {
     /// When the kubelet first saw each pod.
     started: BTreeMap<String, i64>,
     ended: BTreeMap<String, i64>,
-    set_changed: Option<(i64, i64)>,
+    /// Since when each terminating pod waits for the permit to stop.
+    awaiting_permit: BTreeMap<String, i64>,
+    /// The generation of each StatefulSet, and the time at which it got that.
+    set_changed: BTreeMap<&'static str, (i64, i64)>,
     growing: BTreeMap<String, i64>,
     /// The pod template of each revision.
     templates: BTreeMap<String, Value>,
@@ -115,7 +121,11 @@ impl World {
             faults: FaultCounts::default(),
             started: BTreeMap::new(),
             ended: BTreeMap::new(),
-            set_changed: None,
+            sites: vec!["demo"],
+            detached: BTreeSet::new(),
+            permit_timed_out_at: 0,
+            awaiting_permit: BTreeMap::new(),
+            set_changed: BTreeMap::new(),
             growing: BTreeMap::new(),
             templates: BTreeMap::new(),
             recreate_at: None,
@@ -135,15 +145,23 @@ impl World {
     }
 
     /// Creates the PaxosCluster.
-    pub fn create_cluster(&mut self, mut spec: Value) {
+    pub fn create_cluster(&mut self, spec: Value) {
+        self.create_site("demo", spec);
+    }
+
+    /// Creates a PaxosCluster of this name.
+    pub fn create_site(&mut self, name: &'static str, mut spec: Value) {
+        if !self.sites.contains(&name) {
+            self.sites.push(name);
+        }
         if let Some(fields) = spec.as_object_mut() {
             fields.retain(|_, v| !v.is_null());
         }
         let object = json!({
             "apiVersion": "synod.dev/v1alpha1", "kind": "PaxosCluster",
-            "metadata": { "name": "demo", "namespace": "ns" }, "spec": spec,
+            "metadata": { "name": name, "namespace": "ns" }, "spec": spec,
         });
-        self.server.insert(CLUSTER, object);
+        self.server.insert(&of_site(CLUSTER, name), object);
     }
 
     /// Acts on the API server as a user, and counts the fault if an object changed.
@@ -239,16 +257,26 @@ impl World {
         self.run_node_controller();
         self.collect_garbage();
         self.run_volume_controller();
-        self.run_stateful_set_controller();
+        for site in self.sites.clone() {
+            self.run_stateful_set_controller(site);
+        }
         self.run_scheduler();
         self.run_kubelets();
-        let backup_file = self.server.get(CONFIG_MAP).and_then(|map| map["data"]["backup.json"].as_str());
         self.members.backups.file =
-            backup_file.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+            self.sites.iter().find_map(|site| self.backup_file(site)).unwrap_or_default();
         let coin = self.random.bits();
         self.members.pass_second(self.now, coin);
         self.update_pod_statuses();
-        self.run_budget_controller();
+        let seen = std::mem::replace(&mut self.seen, self.server.changes.len());
+        for site in self.sites.clone() {
+            self.run_budget_controller(&of_site(BUDGET, site), seen);
+        }
+    }
+
+    /// The backup file of a site's members.
+    pub fn backup_file(&self, site: &str) -> Option<Value> {
+        let text = self.server.get(&of_site(CONFIG_MAP, site))?["data"]["backup.json"].as_str()?;
+        serde_json::from_str(text).ok()
     }
 
     /// Deletes objects whose owners are gone.
@@ -283,13 +311,7 @@ impl World {
                 continue;
             }
             if !pod["metadata"]["deletionTimestamp"].is_null() {
-                self.members.transfer_on_shutdown(&uid);
-                let since = *self.ended.entry(uid.clone()).or_insert(self.now);
-                let shutdown = if has_application(&pod) { APPLICATION_SHUTDOWN } else { 0 };
-                if self.now - since >= shutdown + POD_STOP_DURATION {
-                    self.members.stop(&uid);
-                    self.server.remove(&path);
-                }
+                self.terminate(&path, &pod);
                 continue;
             }
             let since = *self.started.entry(uid.clone()).or_insert(self.now);
@@ -314,11 +336,12 @@ impl World {
                 self.members.start(self.now, &uid, name, &ip, &volume);
             }
         }
-        let gone = |uid: &String| !present.contains(uid);
+        let gone = |uid: &String| !present.contains(uid) && !self.detached.contains(uid);
         let lost: Vec<String> = self.members.processes.keys().filter(|u| gone(u)).cloned().collect();
         lost.iter().for_each(|uid| self.members.stop(uid));
         self.started.retain(|uid, _| present.contains(uid));
         self.ended.retain(|uid, _| present.contains(uid));
+        self.awaiting_permit.retain(|uid, _| present.contains(uid));
         for faults in [&mut self.members.partitioned, &mut self.members.hung, &mut self.members.unreachable] {
             faults.retain(|uid| present.contains(uid));
         }
@@ -388,17 +411,13 @@ impl World {
 
     /// The disruption controller: it checks a budget when the budget or a pod that it selects changes, but
     /// not when a pod stops being selected.
-    fn run_budget_controller(&mut self) {
-        let Some(budget) = self.server.object(BUDGET) else {
-            self.seen = self.server.changes.len();
-            return;
-        };
-        let news = &self.server.changes[self.seen..];
+    fn run_budget_controller(&mut self, budget_path: &str, seen: usize) {
+        let Some(budget) = self.server.object(budget_path) else { return };
+        let news = &self.server.changes[seen..];
         let touches = |path: &str, object: &Value| {
-            *path == *BUDGET || (path.starts_with(PODS) && budget_selects_pod(&budget, object))
+            path == budget_path || (path.starts_with(PODS) && budget_selects_pod(&budget, object))
         };
         let dirty = news.iter().any(|c| touches(&c.path, &c.object));
-        self.seen = self.server.changes.len();
         if !dirty {
             return;
         }
@@ -428,7 +447,7 @@ impl World {
             "disruptionsAllowed": (healthy - wanted).max(0), "expectedPods": pods.len(),
             "disruptedPods": disrupted,
         });
-        self.server.update(BUDGET, |b| b["status"] = status);
+        self.server.update(budget_path, |b| b["status"] = status);
     }
 
     /// The PaxosCluster's spec; null if there is none.

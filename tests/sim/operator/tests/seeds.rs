@@ -64,3 +64,22 @@ fn seed_replays_to_the_same_trace() {
     });
     assert_ne!(hashes[0], hashes[1], "the hash sees differences");
 }
+
+fn run_site_seeds(seeds: std::ops::RangeInclusive<u64>) {
+    for seed in seeds {
+        let violation = synod_opsim::sites::run_seed(seed, false).violation;
+        assert_eq!(violation, None, "see it with: synod-opsim sites --first {seed}");
+    }
+}
+
+/// Properties: those of a log with several sites (docs: design/sites.md, "Tests").
+#[test]
+fn few_seeds_with_sites_violate_no_invariant() {
+    run_site_seeds(1..=3);
+}
+
+#[test]
+#[ignore = "suite: simulation"]
+fn seeds_with_sites_violate_no_invariant() {
+    run_site_seeds(4..=60);
+}

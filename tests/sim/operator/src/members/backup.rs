@@ -11,7 +11,7 @@ use synod_operator::model::backup::{
     ArchiveListing, ArchiveLocation, ArchiveSummary, BackupProblem, BackupReport, BackupState,
     ForcedTakeover, RestoreRequest, RestoreState, RestoreTarget, TrimHold,
 };
-use synod_operator::model::names::ClusterId;
+use synod_operator::model::names::{ClusterId, site_of_pod};
 use synod_operator::model::observation::MemberState;
 use synod_operator::model::settings::Settings;
 
@@ -40,6 +40,8 @@ pub struct Backups {
     markers: BTreeMap<ClusterId, RestoreRequest>,
     /// Why every request to the store fails, and since when.
     pub outage: Option<(BackupProblem, i64)>,
+    /// The sites that cannot reach the store.
+    pub cut_sites: BTreeSet<String>,
     /// The last verification.
     pub verification: Option<Verification>,
     /// The backup file in the members' ConfigMap; null if there is none.
@@ -160,6 +162,15 @@ impl Members {
             reason: "InvalidConfig".into(),
             message: "the log depends on another archive".into(),
         });
+        let is_cut = self
+            .processes
+            .get(uid)
+            .is_some_and(|process| backups.cut_sites.contains(site_of_pod(&process.pod)));
+        let unreachable = is_cut.then(|| BackupProblem {
+            field: String::new(),
+            reason: BackupProblem::STORE_UNAVAILABLE.into(),
+            message: "the store does not respond".into(),
+        });
         let backup = backups.own_directory().map(|directory| BackupState {
             version: backups.file["version"].as_str().unwrap_or_default().to_owned(),
             archive: backups.summaries(&directory).into_iter().find(|archive| Some(archive.cluster) == log),
@@ -171,7 +182,8 @@ impl Members {
                     message: format!("{} (request {now})", problem.message),
                     ..problem.clone()
                 })
-                .or(rejection),
+                .or(rejection)
+                .or(unreachable),
             failing_ms,
             hold: if failing_ms > 0 { TrimHold::Behind } else { TrimHold::Clear },
             verification: backups.verification.clone(),

@@ -26,7 +26,7 @@ pub struct Jobs {
     times: Vec<i64>,
     /// The positions of the entries that retention has removed.
     expired: BTreeSet<usize>,
-    pub(super) record: SpecRecord,
+    pub(crate) record: SpecRecord,
 }
 
 /// A queue.

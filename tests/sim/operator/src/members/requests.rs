@@ -45,6 +45,9 @@ impl Members {
             MemberRequest::Status => return Ok(MemberResponse::Report(Box::new(self.report(now, &uid)))),
             MemberRequest::InspectVolume => return Ok(self.inspect_volume(pod)),
             MemberRequest::ListMachines => return self.list_machines(),
+            MemberRequest::RequestStopPermit(permit) => {
+                return Ok(self.request_stop_permit(now, &uid, *permit));
+            }
             MemberRequest::Initialize { cluster, members, settings } => {
                 let genesis = Genesis { cluster: *cluster, members: members.clone(), settings: *settings };
                 self.initialize(&uid, genesis)?;
@@ -278,7 +281,9 @@ impl Members {
             .and_then(|id| self.leader_process(id))
             .filter(|(leader, _)| self.can_connect(uid, leader));
         let leader = if leads { Some(process.member) } else { followed.map(|(_, p)| p.member) };
-        let peers = config.iter().filter(|_| leads).flat_map(|c| &c.members).map(|m| self.peer(uid, m, log));
+        let peers = config.iter().flat_map(|c| &c.members).map(|m| self.peer(uid, m, log));
+        // Only a leader follows the progress of its peers.
+        let peers = peers.map(|peer| Peer { caught_up: peer.caught_up && leads, ..peer });
         let ready = process.state == MemberState::Active && process.caught_up_once;
         let tier = disk.log().and_then(|id| self.backups.tiers.get(&id)).cloned().unwrap_or_default();
         Report {

@@ -362,6 +362,7 @@ fn member_step(world: &World, pod: &str, request: &MemberRequest) -> Option<Stri
         | MemberRequest::PlanRecovery { .. }
         | MemberRequest::CheckJobs(_)
         | MemberRequest::PutRecord(..)
+        | MemberRequest::RequestStopPermit(_)
         | MemberRequest::InspectVolume
         | MemberRequest::ListMachines
         | MemberRequest::BackupStatus

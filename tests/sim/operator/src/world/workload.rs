@@ -1,23 +1,25 @@
 //! The StatefulSet controller, the volumes and the scheduler.
 
 use serde_json::{Value, json};
+use synod_operator::model::names::site_of_pod;
 
 use super::{ABSENT, World, ordinal, uid};
-use crate::api::{EVENTS, Object, PODS, PVCS, SET, VOLUMES, format_timestamp, is_ready};
+use crate::api::{EVENTS, Object, PODS, PVCS, SET, VOLUMES, format_timestamp, is_ready, of_site};
 use crate::faults::Fault;
 
 impl World {
-    pub(super) fn run_stateful_set_controller(&mut self) {
-        let Some(set) = self.server.object(SET) else {
-            self.set_changed = None;
+    pub(super) fn run_stateful_set_controller(&mut self, site: &'static str) {
+        let set_path = of_site(SET, site);
+        let Some(set) = self.server.object(&set_path) else {
+            self.set_changed.remove(site);
             return;
         };
         let generation = set["metadata"]["generation"].as_i64().unwrap_or(0);
-        let since = match self.set_changed {
-            Some((known, since)) if known == generation => since,
+        let since = match self.set_changed.get(site) {
+            Some(&(known, since)) if known == generation => since,
             _ => self.now,
         };
-        self.set_changed = Some((generation, since));
+        self.set_changed.insert(site, (generation, since));
         if self.now - since < self.behaviour.set_lag {
             return;
         }
@@ -28,10 +30,13 @@ impl World {
             "observedGeneration": generation, "updateRevision": revision, "currentRevision": current, "replicas": 0,
         });
         if set["status"] != status {
-            self.server.update(SET, |s| s["status"] = status);
+            self.server.update(&set_path, |s| s["status"] = status);
         }
         let replicas = set["spec"]["replicas"].as_u64().unwrap_or(0);
         for (path, pod) in self.server.list_collection(PODS) {
+            if site_of_pod(pod["metadata"]["name"].as_str().unwrap_or_default()) != site {
+                continue;
+            }
             if pod["metadata"]["ownerReferences"].is_null() {
                 self.server.update(&path, |pod| pod["metadata"]["ownerReferences"] = owner_references(&set));
             }
@@ -47,7 +52,7 @@ impl World {
         let partition = set["spec"]["updateStrategy"]["rollingUpdate"]["partition"].as_u64().unwrap_or(0);
         for ordinal in 0..replicas {
             // The controller tries to add the volume to the pod, which is forbidden, and gives up this pass.
-            let pod = self.server.get(&format!("{PODS}/demo-{ordinal}"));
+            let pod = self.server.get(&format!("{PODS}/{site}-{ordinal}"));
             if pod.is_some_and(|pod| {
                 pod["metadata"]["deletionTimestamp"].is_null() && lacks_claim(&set, pod, ordinal)
             }) {
@@ -59,8 +64,9 @@ impl World {
 
     /// A rolling update is complete when all pods are updated and ready. Under OnDelete none ever is.
     fn current_revision<'a>(&self, set: &'a Object) -> &'a str {
+        let site = name(set);
         let is_done = |ordinal| {
-            let pod = self.server.get(&format!("{PODS}/demo-{ordinal}"));
+            let pod = self.server.get(&format!("{PODS}/{site}-{ordinal}"));
             pod.is_some_and(|pod| {
                 is_ready(pod) && pod["metadata"]["labels"]["controller-revision-hash"] == set.revision()
             })
@@ -71,7 +77,8 @@ impl World {
     }
 
     fn create_pod(&mut self, set: &Value, ordinal: u64, revision: &str) {
-        let (pod, pvc) = (format!("{PODS}/demo-{ordinal}"), format!("{PVCS}/data-demo-{ordinal}"));
+        let site = name(set);
+        let (pod, pvc) = (format!("{PODS}/{site}-{ordinal}"), format!("{PVCS}/data-{site}-{ordinal}"));
         let pending = self.server.get(&pod).map(|p| p["spec"]["nodeName"].is_null());
         if pending == Some(false) {
             return;
@@ -84,15 +91,16 @@ impl World {
                 self.faults.count_if(is_unlabelled, Fault::UnlabelledPvcUsed);
             }
             None if self.quota_exceeded => {
-                let message =
-                    format!("create Claim data-demo-{ordinal} for Pod demo-{ordinal} failed: exceeded quota");
+                let message = format!(
+                    "create Claim data-{site}-{ordinal} for Pod {site}-{ordinal} failed: exceeded quota"
+                );
                 return self.record_warning(&uid(set), "FailedCreate", &message);
             }
             None => {
                 let template = &set["spec"]["volumeClaimTemplates"][0];
                 let object = json!({
                     "metadata": {
-                        "name": format!("data-demo-{ordinal}"), "namespace": "ns",
+                        "name": format!("data-{site}-{ordinal}"), "namespace": "ns",
                         "labels": set["spec"]["selector"]["matchLabels"],
                         "annotations": template["metadata"]["annotations"],
                     },
@@ -109,7 +117,7 @@ impl World {
             return self.record_warning(&uid(set), "FailedCreate", "the ServiceAccount does not exist");
         }
         let mut metadata = template["metadata"].clone();
-        metadata["name"] = format!("demo-{ordinal}").into();
+        metadata["name"] = format!("{site}-{ordinal}").into();
         metadata["namespace"] = "ns".into();
         metadata["labels"]["controller-revision-hash"] = revision.into();
         metadata["ownerReferences"] = owner_references(set);
@@ -245,15 +253,20 @@ impl World {
     }
 }
 
+fn name(set: &Value) -> &str {
+    set["metadata"]["name"].as_str().unwrap_or_default()
+}
+
 fn owner_references(set: &Value) -> Value {
-    json!([{ "apiVersion": "apps/v1", "kind": "StatefulSet", "name": "demo", "uid": set["metadata"]["uid"] }])
+    json!([{ "apiVersion": "apps/v1", "kind": "StatefulSet", "name": name(set), "uid": set["metadata"]["uid"] }])
 }
 
 /// The volumes that a pod gets from the claim templates of the application.
 fn application_claims(set: &Value, ordinal: u64) -> impl Iterator<Item = Value> {
+    let site = name(set);
     let templates = set["spec"]["volumeClaimTemplates"].as_array().into_iter().flatten().skip(1);
     templates.filter_map(|template| template["metadata"]["name"].as_str()).map(move |name| {
-        json!({ "name": name, "persistentVolumeClaim": { "claimName": format!("{name}-demo-{ordinal}") } })
+        json!({ "name": name, "persistentVolumeClaim": { "claimName": format!("{name}-{site}-{ordinal}") } })
     })
 }
 

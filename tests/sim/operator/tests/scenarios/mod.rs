@@ -18,6 +18,7 @@ mod recovery;
 mod rejections;
 mod releases;
 mod rollouts;
+mod sites;
 mod takeover;
 mod tiering;
 mod upgrades;
