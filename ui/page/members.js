@@ -15,15 +15,20 @@ const FAULTS = {
   cut: ["Cut off", "Cut off"], heal: ["Heal", "Healed the links of"],
 };
 
+/** A pod is named after its PaxosCluster, and each site of a log has its own. */
+const siteOf = (member) => /^(.+)-\d+$/.exec(member.name)?.[1];
+
 export function membersPanel() {
   const { members, reference } = cluster;
+  const hasSites = members.every(siteOf) && new Set(members.map(siteOf)).size > 1;
+  const columns = hasSites ? COLUMNS.toSpliced(1, 0, "Site") : COLUMNS;
   const isPartial = reference && members.filter((member) => member.source).length === 1 && members.length > 1;
   return panel("Members",
     isDev() ? "Kill the leader to watch a failover" : isPartial && `As ${printable(reference.name)} sees them`,
-    list({ name: "members", columns: isDev() ? [...COLUMNS, "Faults.actions"] : COLUMNS, items: members, row }));
+    list({ name: "members", columns: isDev() ? [...columns, "Faults.actions"] : columns, items: members, row: (member) => row(member, hasSites) }));
 }
 
-function row(member) {
+function row(member, hasSites) {
   const { name, id, role, problem, status, faults } = member;
   const cell = (kind, label, ...content) => element(`td.${kind}`, { "data-label": label }, content);
   const sizes = Object.entries(member.metrics).filter(([series]) => series.startsWith("synod_disk_usage_bytes"));
@@ -32,6 +37,7 @@ function row(member) {
   return element(`tr.${member.isUp ? "" : "down"}`, { "data-member": name },
     cell("name", null, element("strong", {}, printable(name)),
       element("span.note.mono", { title: status && `Version ${status.version}, start ${status.incarnation}` }, id)),
+    hasSites && cell("site", "Site", printable(siteOf(member))),
     cell("role", "Role", role && role !== "none" ? badge(role, member === cluster.leader ? "accent" : "") : "–"),
     cell("state", "State", element(`span.dot.${tone}`, {}, problem ?? (member.source ? "Healthy" : "Connected")),
       faults?.slow_ms > 0 && element("span.note", {}, `Links delayed by ${faults.slow_ms} ms`),

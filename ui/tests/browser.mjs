@@ -455,6 +455,7 @@ test("kubectl synod ui reuses its connections, and shows why a pod is unreachabl
   await expectText(page, "#title", "web/shop");
   await expectText(page, tileValue("Append latency"), /\d m?s$/);
   await expectText(page, '[data-member="shop-9"] .state', /^Unreachable.*does not have a host assigned$/);
+  await expectText(page, '[data-member="shop-9"] .site', "shop");
   // A member whose pod does not exist is still a member.
   await expectText(page, memberState("dev-2"), "Disconnected");
   await expectText(page, "#health", "Degraded");
