@@ -79,7 +79,7 @@ pub(super) fn set_all(
             condition_value(false, available.reason, available.message.clone())
         }
         (Some((reason, message)), _) => condition_value(false, *reason, message.clone()),
-        (None, _) => super::changes::ready_condition(status),
+        (None, _) => idle_ready_condition(status, view),
     };
     let mut all = [
         (ConditionType::Ready, ready),
@@ -109,6 +109,15 @@ pub(super) fn set_all(
         .map(|(kind, value)| condition(status, kind, value, generation, view.observed.now))
         .chain(contested)
         .collect();
+}
+
+/// `Ready` of a log for which the operator has no step. A part of the spec may still not be in force.
+fn idle_ready_condition(status: &PaxosClusterStatus, view: &View<'_>) -> ConditionValue {
+    let ready = super::changes::ready_condition(status);
+    match super::sites::other_list_in_force(view) {
+        Some(why) if ready.holds == Some(true) => condition_value(false, Reason::SpecDiffers, why),
+        _ => ready,
+    }
 }
 
 /// The condition `Contested`, if it is recent. The other operator sets it again if it still exists.

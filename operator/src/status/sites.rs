@@ -40,6 +40,17 @@ pub(super) fn not_listed(view: &View<'_>) -> Option<String> {
     })
 }
 
+/// Why the list in the spec is not the one in force; `None` if it is, or if the log has no sites.
+pub(super) fn other_list_in_force(view: &View<'_>) -> Option<String> {
+    let wanted = view.desired.sites.as_ref()?.wanted.as_deref().map(describe_sites);
+    let Some(record) = view.site_record() else {
+        return Some("the log does not record its sites yet".to_owned());
+    };
+    let in_force = describe_sites(&record.list);
+    (wanted.as_ref() != Some(&in_force))
+        .then(|| format!("spec.sites differs from the list in force, which is {in_force}"))
+}
+
 /// Whether this site is listed, agrees with the log, and reaches the other sites. `ready` is the condition `Ready`.
 pub(super) fn ready_condition(view: &View<'_>, ready: &ConditionValue) -> Option<ConditionValue> {
     let desired = view.desired;
@@ -55,7 +66,7 @@ pub(super) fn ready_condition(view: &View<'_>, ready: &ConditionValue) -> Option
         return fails(Reason::NotListed, message);
     }
     let Some(record) = view.site_record() else {
-        return fails(Reason::SpecDiffers, "the log does not record its sites yet".to_owned());
+        return fails(Reason::SpecDiffers, other_list_in_force(view)?);
     };
     let is_configured = |pod: &str| view.remote_members().any(|member| member.name == pod);
     if let Some(why) = view.unreachable_sites(is_configured) {
@@ -90,10 +101,7 @@ fn differences(view: &View<'_>, record: &SiteRecord) -> Vec<String> {
         ));
     }
     let Some(layout) = &desired.sites else { return found };
-    let in_force = describe_sites(&record.list);
-    if layout.wanted.as_deref().map(describe_sites).as_ref() != Some(&in_force) {
-        found.push(format!("spec.sites differs from the list in force, which is {in_force}"));
-    }
+    found.extend(other_list_in_force(view));
     match (&layout.wanted_backup, &record.backup) {
         (None, None) => {}
         (Some(own), Some(shared)) if own.is_same_archive(shared, &name.name) => {}

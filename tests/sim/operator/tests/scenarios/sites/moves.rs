@@ -112,3 +112,14 @@ fn restart_during_a_move_costs_no_vote() {
     run(&mut s, 100);
     assert_eq!(s.members_at("demo"), (3, 3));
 }
+
+#[test]
+fn site_is_not_ready_before_its_new_list_is_in_force() {
+    let mut s = spread(&json!({}), BEFORE);
+    s.set_list("west", AFTER);
+    run(&mut s, 30);
+    assert_condition(&s, "west", "Ready", "SpecDiffers", "the list in force");
+    s.set_list("demo", AFTER);
+    wait(&mut s, |s| s.condition("demo", "Ready").0 == "True");
+    assert_eq!(s.members_at("demo").0, 0);
+}
