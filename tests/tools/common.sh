@@ -19,7 +19,7 @@ prepare() {
 # Starts the cluster `test` with Synod's images, built with these flags. It is removed when the script ends.
 start_test_cluster() {
   unset SYNOD_TEST_KUBECONFIG
-  trap '"$bin/synod-cluster" down --quiet --name test; "$bin/synod-cluster" down --quiet --name ipv6' EXIT
+  trap '"$bin/synod-cluster" down --quiet --name test; for name in ipv6 west; do "$bin/synod-cluster" down --quiet --name "$name"; done' EXIT
   run synod-cluster up "${kubernetes_version[@]}" --name test
   "$bin/synod-cluster" images "$@" --load test
 }

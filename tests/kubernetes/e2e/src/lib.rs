@@ -63,8 +63,16 @@ impl Test {
     /// As [`Test::new`], on a cluster other than the shared one.
     pub fn on(cluster: impl Into<TestCluster>, name: &str) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let namespace = format!("e2e-{name}-{:x}", now & 0xff_ffff);
-        let test = Test { cluster: cluster.into(), namespace, began: Instant::now(), row: Mutex::default() };
+        Test::in_namespace(cluster.into(), format!("e2e-{name}-{:x}", now & 0xff_ffff))
+    }
+
+    /// A test with the same namespace on another cluster.
+    pub fn twin_on(&self, cluster: impl Into<TestCluster>) -> Self {
+        Test::in_namespace(cluster.into(), self.namespace.clone())
+    }
+
+    fn in_namespace(cluster: TestCluster, namespace: String) -> Self {
+        let test = Test { cluster, namespace, began: Instant::now(), row: Mutex::default() };
         test.apply(&format!(
             "{{apiVersion: v1, kind: Namespace, metadata: {{name: {}, labels: \
              {{pod-security.kubernetes.io/enforce: baseline}}}}}}",

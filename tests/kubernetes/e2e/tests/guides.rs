@@ -13,6 +13,8 @@ use synod_e2e::s3::S3Server;
 
 const README: &str = "README.md";
 const RELEASE: &str = "docs/operate/release.md";
+/// It needs a second cluster, so `sites` follows it.
+pub(super) const SITES: &str = "docs/operate/sites.md";
 
 /// The operator is installed once for all tests. The manifests that a page installs are rendered and
 /// validated by the API server, but not kept.
@@ -64,7 +66,8 @@ fn guides_work_on_kubernetes() {
             .replace("/namespaces/default/pods/", &pods)
     };
     // Objects that one page creates are there for the next one.
-    let guides = PAGES.iter().filter(|page| ![README, RELEASE].contains(page)).map(ToString::to_string);
+    let guides =
+        PAGES.iter().filter(|page| ![README, RELEASE, SITES].contains(page)).map(ToString::to_string);
     for page in guides.chain(runbooks_of(&root)) {
         follow_on_cluster(&test, &page, known);
     }
@@ -98,6 +101,11 @@ pub(super) fn file_on_page(page: &str, file: &str) -> String {
 
 /// Runs a page's commands in the test's namespace. `known` replaces the page's placeholders.
 pub(super) fn follow_on_cluster(test: &Test, page: &str, known: impl Fn(&str) -> String) {
+    follow_with_setup(test, page, SETUP, known);
+}
+
+/// As [`follow_on_cluster`], after other commands than the usual setup.
+pub(super) fn follow_with_setup(test: &Test, page: &str, setup: &str, known: impl Fn(&str) -> String) {
     let root = synod_e2e::root();
     let (kubectl, helm) = (test.cluster.kubectl(), test.cluster.helm());
     let folder_of = |program: &std::ffi::OsStr| Path::new(program).parent().unwrap().display().to_string();
@@ -114,7 +122,7 @@ pub(super) fn follow_on_cluster(test: &Test, page: &str, known: impl Fn(&str) ->
     let _ = fs::remove_dir_all(&folder);
     fs::create_dir_all(&folder).unwrap();
     let mut shell = Shell::start(&root, &folder, &environment);
-    let (output, code) = shell.run(&folder, SETUP, true);
+    let (output, code) = shell.run(&folder, setup, true);
     assert_eq!(code, "0", "{output}");
     follow(&root, page, On::Cluster, &folder, &mut shell, known);
     // Including the files for Prometheus.

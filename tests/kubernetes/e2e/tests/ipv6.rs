@@ -1,39 +1,14 @@
 //! Runs a log on a second Kubernetes cluster with only IPv6 addresses and a custom cluster domain.
 
 use serde_json::Value;
-use synod_cluster::{Cluster, ClusterConfig, Options, Progress, images};
-use synod_e2e::OrPanic;
+use synod_cluster::ClusterConfig;
 use synod_e2e::Test;
 use synod_e2e::load::Load;
 use synod_e2e::synod::{PODS, SYSTEM};
 
+use super::second_cluster::SecondCluster;
+
 const DOMAIN: &str = "example.internal";
-
-/// A cluster that ends with the test.
-struct SecondCluster(Cluster);
-
-impl SecondCluster {
-    fn up() -> SecondCluster {
-        let root = synod_e2e::root();
-        // Its Kubernetes is that of the other tests, if their cluster runs.
-        let shared = synod_e2e::local_cluster().map(|cluster| cluster.layout().config.clone());
-        let config = ClusterConfig { domain: DOMAIN.into(), ipv6: true, ..shared.unwrap_or_default() };
-        let images = images::last_built(&root).expect("`synod-cluster images` has built them");
-        let options = Options { name: "ipv6".into(), nodes: 2, root, link: None, config };
-        let second = SecondCluster(Cluster::new(&options).expect("the options are valid"));
-        let up = second.0.up(&Progress::silent()).and_then(|()| second.0.load_images(&images));
-        up.or_panic();
-        second
-    }
-}
-
-impl Drop for SecondCluster {
-    fn drop(&mut self) {
-        if let Err(error) = self.0.down(&Progress::silent()) {
-            eprintln!("the second cluster is left: {error}");
-        }
-    }
-}
 
 fn addresses<'a>(object: &'a Value, list: &str) -> Vec<&'a str> {
     let found = object.pointer(list).and_then(Value::as_array).into_iter().flatten();
@@ -45,7 +20,8 @@ fn addresses<'a>(object: &'a Value, list: &str) -> Vec<&'a str> {
 #[test]
 #[ignore = "suite: e2e, needs: the local cluster"]
 fn exclusive_log_runs_on_ipv6_with_a_custom_cluster_domain() {
-    let second = SecondCluster::up();
+    let second =
+        SecondCluster::up("ipv6", |shared| ClusterConfig { domain: DOMAIN.into(), ipv6: true, ..shared });
     let test = Test::on(second.0.clone(), "ipv6");
     test.install_operator();
     test.apply_log("log", 3, ", service: {ports: [{port: 80}]}");

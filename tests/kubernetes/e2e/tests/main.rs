@@ -32,6 +32,8 @@ mod regressions;
 mod release;
 mod remote;
 mod restore;
+mod second_cluster;
+mod sites;
 mod spec_changes;
 mod stalls;
 mod standby;

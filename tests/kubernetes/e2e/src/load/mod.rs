@@ -34,7 +34,7 @@ pub fn now_ms() -> u64 {
 #[derive(Debug)]
 pub struct Load {
     writers: Vec<Writer>,
-    pod_writers: Option<PodWriters>,
+    pod_writers: Vec<PodWriters>,
     outcome_log: OutcomeLog,
     began_ms: u64,
     /// The container in which they run; `None` for this machine.
@@ -103,11 +103,16 @@ impl Load {
     /// acknowledged. End those pods before [`Load::verify`].
     pub fn follow_pods(test: &Test) -> Load {
         let outcome_log = OutcomeLog::default();
-        let pod_writers = Some(PodWriters::follow(test.local(), &test.namespace, &outcome_log));
+        let pod_writers = vec![PodWriters::follow(test.local(), &test.namespace, &outcome_log)];
         let load =
             Load { writers: Vec::new(), pod_writers, outcome_log, began_ms: now_ms(), container: None };
         load.wait_for_progress(test);
         load
+    }
+
+    /// Also records the outcomes of the pods of another test, which write to the same log.
+    pub fn also_follow_pods(&mut self, test: &Test) {
+        self.pod_writers.push(PodWriters::follow(test.local(), &test.namespace, &self.outcome_log));
     }
 
     fn begin(test: &Test, pods: &[&str], container: Option<&'static str>) -> Load {
@@ -117,7 +122,8 @@ impl Load {
             // Keys, because the writers' pods may be deleted while they run.
             Writer::start(target(test, pod, container), pod, Dedup::Keys { minted_at: 0 }, &outcome_log)
         });
-        let load = Load { writers: writers.collect(), pod_writers: None, outcome_log, began_ms, container };
+        let load =
+            Load { writers: writers.collect(), pod_writers: Vec::new(), outcome_log, began_ms, container };
         load.wait_for_progress(test);
         load
     }
