@@ -10,7 +10,13 @@ const CURRENT: &str = include_str!("../../manifests/crd.yaml");
 
 /// Conditions of old rules, each with the weaker condition that has replaced it. The test cannot prove that one CEL expression
 /// implies another, so a reviewer must.
-const WEAKENED: [(&str, &str); 2] = [
+const WEAKENED: [(&str, &str); 3] = [
+    // No old object has `backup.name`.
+    (
+        "oldSelf.spec.backup.url && ",
+        "oldSelf.spec.backup.url && has(self.spec.backup.name) == has(oldSelf.spec.backup.name) \
+         && (!has(self.spec.backup.name) || self.spec.backup.name == oldSelf.spec.backup.name) && ",
+    ),
     ("(m.name != 'data' && !m.name.startsWith('synod-'))", "!m.name.startsWith('synod-')"),
     ("(v.name != 'data' && !v.name.startsWith('synod-'))", "!v.name.startsWith('synod-')"),
 ];

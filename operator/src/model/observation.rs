@@ -18,7 +18,7 @@ use crate::crd::PaxosClusterStatus;
 use crate::model::backup::{ArchiveListings, BackupReport};
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::settings::{Policy, Tiering, VersionedSettings};
-use crate::model::sites::{ObservedSites, PodRef};
+use crate::model::sites::{LogRecord, PodRef, RemotePod};
 
 /// Everything that one reconcile knows.
 #[derive(Clone, Debug, PartialEq)]
@@ -110,6 +110,30 @@ pub struct Observed {
     pub failed_creates: Vec<String>,
     /// Those nodes of the pods that exist, by name; `None` if the operator may not read them.
     pub nodes: Option<BTreeMap<String, ObservedNode>>,
+}
+
+/// The observations beyond this site, which are empty for a log without sites.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct ObservedSites {
+    /// The members that have responded.
+    pub members: BTreeMap<RemotePod, RemoteMember>,
+    /// Why the other pods that were asked have not.
+    pub unreachable: BTreeMap<RemotePod, String>,
+    /// `None` if it was not read.
+    pub record: Option<LogRecord>,
+    /// The annotation `synod.dev/promote-site`.
+    pub promotion: Option<i64>,
+}
+
+/// What a member at another site has reported.
+#[derive(Clone, Debug, PartialEq)]
+pub struct RemoteMember {
+    /// Its status.
+    pub report: Report,
+    /// The state of its backup; only the leader is asked.
+    pub backup: Option<BackupReport>,
+    /// The content of its volume; it is asked only before a voter loses its vote.
+    pub volume: Option<VolumeReport>,
 }
 
 impl Observed {

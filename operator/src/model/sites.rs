@@ -1,11 +1,9 @@
-//! What a site observes of the other sites of its log. All of it is empty for a log without sites.
+//! The pods of a log's sites, and the log's record of those sites.
 
 use std::collections::BTreeMap;
 
 use synod_proto::admin::v1::SpecRecord;
 
-use super::backup::BackupReport;
-use super::observation::{Report, VolumeReport};
 use crate::crd::SiteRecord;
 
 /// A pod at another site.
@@ -42,17 +40,6 @@ impl From<u32> for PodRef {
     }
 }
 
-/// What a member at another site has reported.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RemoteMember {
-    /// Its status.
-    pub report: Report,
-    /// The state of its backup; only the leader is asked.
-    pub backup: Option<BackupReport>,
-    /// The content of its volume; it is asked only before a voter loses its vote.
-    pub volume: Option<VolumeReport>,
-}
-
 /// The operator's record in the log. It is read after the configuration, so it knows the site of every configured member,
 /// unless that site was dropped.
 #[derive(Clone, Debug, PartialEq)]
@@ -67,17 +54,4 @@ pub struct LogRecord {
     pub differing_queues: Vec<String>,
     /// The same for its schedules.
     pub differing_schedules: Vec<String>,
-}
-
-/// The observations beyond this site.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct ObservedSites {
-    /// The members that have responded.
-    pub members: BTreeMap<RemotePod, RemoteMember>,
-    /// Why the other pods that were asked have not.
-    pub unreachable: BTreeMap<RemotePod, String>,
-    /// `None` if it was not read.
-    pub record: Option<LogRecord>,
-    /// The annotation `synod.dev/promote-site`.
-    pub promotion: Option<i64>,
 }

@@ -13,8 +13,8 @@ use crate::context::Context;
 use crate::crd::PaxosCluster;
 use crate::members::{MemberRequest, MemberResponse, job_declarations, remote_target};
 use crate::model::names::ANNOTATION_PROMOTE_SITE;
-use crate::model::observation::MemberState;
-use crate::model::sites::{LogRecord, RemoteMember, RemotePod};
+use crate::model::observation::{MemberState, RemoteMember};
+use crate::model::sites::{LogRecord, RemotePod};
 use crate::plan::{View, changes};
 use crate::validate::Desired;
 

@@ -214,7 +214,24 @@ enum Cause {
     PvcTerminating,
 }
 
-pub(super) fn has_lost_members(view: &View<'_>) -> bool {
+impl View<'_> {
+    /// Whether the next plan may take a vote in a log with several sites, by a replacement or for any other reason.
+    pub(crate) fn may_give_up_a_vote(&self) -> bool {
+        if !self.desired.has_other_sites() {
+            return false;
+        }
+        let is_beyond_last_pod = |voter: &MemberId| {
+            self.member_ordinals.get(voter).is_some_and(|ordinal| !self.staying_ordinals().contains(ordinal))
+        };
+        let own = self.own_voters();
+        own.len() > self.desired.max_voters as usize
+            || own.iter().any(is_beyond_last_pod)
+            || has_lost_members(self)
+            || (self.is_primary() && self.dropped_members().any(|member| member.voter))
+    }
+}
+
+fn has_lost_members(view: &View<'_>) -> bool {
     !lost_members(view).is_empty()
 }
 

@@ -4,7 +4,7 @@ use crate::crd::OperationType;
 use crate::model::names::{MemberId, site_of_pod};
 use crate::model::observation::Report;
 use crate::model::sites::PodRef;
-use crate::plan::{Blocker, BlockerKind, View, majority, replace};
+use crate::plan::{Blocker, BlockerKind, View, majority};
 
 fn describe_missing_link(pod: &str, other: &str) -> String {
     format!("{pod} is not connected to {other}: check the network between them on port 7400")
@@ -85,21 +85,6 @@ impl View<'_> {
         let is_complete =
             |voter: &&MemberId| missing_files(**voter).is_some_and(|count| count <= missing_anyway);
         rest.iter().filter(is_complete).count() >= majority(rest.len())
-    }
-
-    /// Whether the next plan may take the vote of a working voter of a log with several sites.
-    pub(crate) fn may_give_up_a_vote(&self) -> bool {
-        if !self.desired.has_other_sites() {
-            return false;
-        }
-        let is_beyond_last_pod = |voter: &MemberId| {
-            self.member_ordinals.get(voter).is_some_and(|ordinal| !self.staying_ordinals().contains(ordinal))
-        };
-        let own = self.own_voters();
-        own.len() > self.desired.max_voters as usize
-            || own.iter().any(is_beyond_last_pod)
-            || replace::has_lost_members(self)
-            || (self.is_primary() && self.dropped_members().any(|member| member.voter))
     }
 
     /// Whether the site of a pod has more voters than the list gives it.
