@@ -152,7 +152,19 @@ impl Preview {
             effects.compare_with_log(&log, &next, &desired)?;
         } else {
             effects.hibernated = next.status.as_ref().is_some_and(|status| status.cluster_id.is_some());
-            effects.notes.push("no log runs here, so retention and jobs were not compared; for a standby, use --inherit-from".into());
+            if let Some(sites) = &next.spec.sites {
+                effects.voters[1] =
+                    sites.list.iter().filter(|site| site.name == name).map(|site| site.voters).sum();
+            }
+            let note = match desired.sites {
+                Some(_) => {
+                    "this site runs no member yet, so its spec was not compared with the log: `why` will name any difference"
+                }
+                None => {
+                    "no log runs here, so retention and jobs were not compared; for a standby, use --inherit-from"
+                }
+            };
+            effects.notes.push(note.into());
         }
         if let Some(warning) = synod_operator::plan::redundancy_warning(effects.voters[0], &desired) {
             // Its class would call the edit reversible.

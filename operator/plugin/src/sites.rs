@@ -120,7 +120,8 @@ pub(super) fn describe(object: &ClusterObject) -> String {
             Some(_) => "",
         };
         let wanted = record.voters_of(&site.name);
-        format!("  {}{role}: {voters} of {wanted} voters, {healthy} of {total} members healthy\n", site.name)
+        let change = if voters == wanted as usize { String::new() } else { format!(" instead of {wanted}") };
+        format!("  {}{role}: {voters} voters{change}, {healthy} of {total} members healthy\n", site.name)
     };
     format!("\nSites:\n{}", record.all().map(line).collect::<String>())
 }

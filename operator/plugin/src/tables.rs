@@ -80,7 +80,11 @@ pub(super) fn status(object: &ClusterObject, responses: &[Response]) -> String {
         }
     }
     let wanted = or_dash(object.spec().ok().map(|spec| spec.replicas));
-    row("Members", format!("{wanted} wanted, {} vote, {} pods ready", status.voters, status.ready_replicas));
+    let scope = if status.sites.is_some() { " at all sites" } else { "" };
+    row(
+        "Members",
+        format!("{wanted} wanted, {} vote{scope}, {} pods ready", status.voters, status.ready_replicas),
+    );
     let zone = status.members.iter().filter(|member| member.leader).find_map(|member| member.zone.as_ref());
     let zone = zone.map(|zone| format!(" in zone {zone}")).unwrap_or_default();
     row("Leader", format!("{}{zone}", or_dash(status.leader.as_ref())));

@@ -1,7 +1,7 @@
 //! `status.sites`, `status.remoteMembers`, and the conditions `SiteReady` and `SiteRedundant`. docs: design/sites.md.
 
 use super::condition_value::{ConditionValue, condition_value};
-use crate::crd::{MemberRole, MemberStatus, PaxosClusterStatus, Reason, SiteRecord, describe_sites};
+use crate::crd::{Backup, MemberRole, MemberStatus, PaxosClusterStatus, Reason, SiteRecord, describe_sites};
 use crate::model::observation::ConfigMember;
 use crate::model::settings::{RetentionSettings, Settings};
 use crate::plan::{Standing, View, majority};
@@ -47,8 +47,53 @@ pub(super) fn other_list_in_force(view: &View<'_>) -> Option<String> {
         return Some("the log does not record its sites yet".to_owned());
     };
     let in_force = describe_sites(&record.list);
-    (wanted.as_ref() != Some(&in_force))
-        .then(|| format!("spec.sites differs from the list in force, which is {in_force}"))
+    if wanted.as_ref() == Some(&in_force) {
+        return None;
+    }
+    let name = &view.desired.name.name;
+    if record.primary_uid != view.desired.name.uid {
+        return Some(format!(
+            "spec.sites differs from the list in force, which is {in_force}: edit it at the primary site {}, or run `kubectl synod \
+             admin site promote {name}`",
+            record.primary
+        ));
+    }
+    // The record also stays for as long as it has another backup than the spec.
+    let obstacle = other_backup_in_force(view, record).filter(|_| wanted.is_none());
+    obstacle.or_else(|| Some(format!("spec.sites is not applied yet, and the list in force is {in_force}")))
+}
+
+/// Why the backup in the spec is not the one that all sites use.
+fn other_backup_in_force(view: &View<'_>, record: &SiteRecord) -> Option<String> {
+    let site = &view.desired.name.name;
+    let wanted = view.desired.sites.as_ref()?.wanted_backup.as_ref();
+    let Some(shared) = &record.backup else {
+        return wanted.map(|_| "spec.backup is not used, because the primary site has none".to_owned());
+    };
+    if wanted.is_some_and(|wanted| wanted.is_same_archive(shared, site)) {
+        return None;
+    }
+    let name = shared.name.as_deref().unwrap_or(site);
+    let renamed = wanted.map(|wanted| Backup { name: shared.name.clone(), ..wanted.clone() });
+    if renamed.is_some_and(|renamed| renamed.is_same_archive(shared, site)) {
+        return Some(format!("to continue the log's archive, set spec.backup.name to {name}"));
+    }
+    Some(format!(
+        "spec.backup differs from the one in force, which has the url {} and the name {name}",
+        shared.url
+    ))
+}
+
+/// Why a member of this site cannot use the archive. Until that is corrected, the site gets no vote.
+fn own_backup_problem(view: &View<'_>) -> Option<String> {
+    let mut reports = view.observed.backups.iter();
+    let (ordinal, problem) =
+        reports.find_map(|(ordinal, report)| Some((ordinal, report.backup.as_ref()?.problem.as_ref()?)))?;
+    let pod = view.desired.name.pod(*ordinal);
+    Some(format!(
+        "{pod} cannot use the archive: {}; each site needs its own Secrets",
+        problem.describe("spec.backup")
+    ))
 }
 
 /// Whether this site is listed, agrees with the log, and reaches the other sites. `ready` is the condition `Ready`.
@@ -79,6 +124,9 @@ pub(super) fn ready_condition(view: &View<'_>, ready: &ConditionValue) -> Option
     if !differences.is_empty() {
         return fails(Reason::SpecDiffers, differences.join("; "));
     }
+    if let Some(why) = own_backup_problem(view) {
+        return fails(Reason::BackupFailing, why);
+    }
     let message =
         format!("the primary site is {}, and the sites are {}", record.primary, describe_sites(&record.list));
     Some(condition_value(true, Reason::AsDesired, message))
@@ -90,8 +138,9 @@ fn differences(view: &View<'_>, record: &SiteRecord) -> Vec<String> {
     let mut found = Vec::new();
     if desired.spec.replicas.unsigned_abs() < desired.permanent_replicas() {
         found.push(format!(
-            "spec.replicas is {}, but the site needs members for its votes",
-            desired.spec.replicas
+            "spec.replicas is {}, but the site needs {} members for its votes: raise it, or give the votes to another site",
+            desired.spec.replicas,
+            desired.permanent_replicas()
         ));
     }
     if record.primary == name.name && record.primary_uid != name.uid {
@@ -100,22 +149,13 @@ fn differences(view: &View<'_>, record: &SiteRecord) -> Vec<String> {
             name.name
         ));
     }
-    let Some(layout) = &desired.sites else { return found };
     found.extend(other_list_in_force(view));
-    match (&layout.wanted_backup, &record.backup) {
-        (None, None) => {}
-        (Some(own), Some(shared)) if own.is_same_archive(shared, &name.name) => {}
-        (_, None) => found.push("spec.backup is not used, because the primary site has none".to_owned()),
-        (_, Some(shared)) => found.push(format!(
-            "spec.backup differs from the one in force, which has the url {} and the name {}",
-            shared.url,
-            shared.name.as_deref().unwrap_or_default()
-        )),
-    }
+    found.extend(other_backup_in_force(view, record));
+    found.dedup();
     let fields = differing_log_fields(view);
     if !view.is_primary() && !fields.is_empty() {
         found.push(format!(
-            "the log has other values of {}, which only {} applies",
+            "the log has other values of {}, which only the primary site {} applies",
             fields.join(", "),
             record.primary
         ));

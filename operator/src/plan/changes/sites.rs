@@ -145,6 +145,10 @@ fn permit_backup(gate: &mut Gate<'_>, stored: Option<&Backup>, wanted: Option<&B
     let describe =
         |backup: &Backup| format!("{} with the name {}", backup.url, backup.name.as_deref().unwrap_or(own));
     let values = format!("from {} to {}", describe(stored), wanted.map_or("none".to_owned(), describe));
-    let message = format!("changes the backup of all sites {values}, which ends the present archive");
+    let name = stored.name.as_deref().unwrap_or(own);
+    let message = format!(
+        "changes the backup of all sites {values}, which ends the present archive; to keep that, spec.backup needs its url and the \
+         name {name}"
+    );
     gate.confirm(Change { field: "backup".to_owned(), values, message })
 }

@@ -83,7 +83,7 @@ fn backup_stays_at_all_sites_until_the_primary_confirms_its_end() {
     s.edit("north", &json!({ "backup": { "name": null } }));
     run(&mut s, 100);
     assert_condition(&s, "west", "SiteReady", "SpecDiffers", "spec.backup differs");
-    assert_condition(&s, "north", "SiteReady", "SpecDiffers", "the name demo");
+    assert_condition(&s, "north", "SiteReady", "SpecDiffers", "set spec.backup.name to demo");
     promote(&mut s, "west");
     run(&mut s, 100);
     assert_condition(&s, "west", "ChangesPending", "ChangeBlocked", "ends the present archive");
@@ -118,7 +118,7 @@ fn site_is_not_ready_before_its_new_list_is_in_force() {
     let mut s = spread(&json!({}), BEFORE);
     s.set_list("west", AFTER);
     run(&mut s, 30);
-    assert_condition(&s, "west", "Ready", "SpecDiffers", "the list in force");
+    assert_condition(&s, "west", "Ready", "SpecDiffers", "edit it at the primary site demo");
     s.set_list("demo", AFTER);
     wait(&mut s, |s| s.condition("demo", "Ready").0 == "True");
     assert_eq!(s.members_at("demo").0, 0);
