@@ -271,9 +271,14 @@ impl Lab {
 
     /// Like [`Lab::settle`], but messages to member `n` are lost.
     pub(crate) fn settle_without(&mut self, n: u64) {
+        self.settle_losing(|incoming| incoming.to == m(n));
+    }
+
+    /// Like [`Lab::settle`], but the messages that `is_lost` selects are lost.
+    pub(crate) fn settle_losing(&mut self, is_lost: impl Fn(&Incoming) -> bool) {
         loop {
             self.running().into_iter().for_each(|n| self.sync(n));
-            self.messages.retain(|incoming| incoming.to != m(n));
+            self.messages.retain(|incoming| !is_lost(incoming));
             if !self.deliver(|_| true) && self.members.values().all(|s| s.writes.is_empty()) {
                 break;
             }

@@ -106,23 +106,35 @@ fn removed_leader_transfers_without_promises_of_the_new_voters() {
 /// A leader that recovers its own removal can propose nothing, so it must not keep the others from an election.
 #[test]
 fn a_removed_leader_steps_down_if_its_successor_cannot_campaign() {
-    for (stopping, other) in [(2, 3), (3, 2)] {
-        let old = ballot(1, 2);
-        let change = Change::Remove { member: m(1) };
-        let removal =
-            Value::Configuration(ConfigurationEntry { expected_version: 1, operation: [1; 16], change });
+    let old = ballot(1, 2);
+    let change = Change::Remove { member: m(1) };
+    let removal =
+        Value::Configuration(ConfigurationEntry { expected_version: 1, operation: [1; 16], change });
+    let removed_leader = || {
         let mut lab = Lab::new(3, |_, disk| {
             disk.genesis.as_mut().unwrap().alpha = 1;
             disk.promised = old;
             disk.records.insert(Slot(1), accepted(1, old, &removal));
         });
         lab.campaign(1);
+        lab
+    };
+    for (stopping, other) in [(2, 3), (3, 2)] {
+        let mut lab = removed_leader();
         lab.admin(stopping, AdminCommand::PrepareStop);
         lab.settle();
         lab.run_for(Duration::from_secs(10));
         let roles = [stopping, other].map(|n| lab.status(n).role);
         assert!(roles.contains(&Role::Leader), "{roles:?} while member {stopping} is stopping");
     }
+
+    let mut lab = removed_leader();
+    for _ in 0..100 {
+        lab.settle_losing(|incoming| matches!(incoming.message, Message::LeaderTransfer(_)));
+        lab.advance(Duration::from_millis(100));
+    }
+    let roles = [2, 3].map(|n| lab.status(n).role);
+    assert!(roles.contains(&Role::Leader), "{roles:?} while every request to take over is lost");
 }
 
 /// Takes the responses to admin requests that a member has given.

@@ -19,14 +19,16 @@ pub(crate) struct Operator {
     joiner: Option<MemberId>,
     /// Members whose removal it has requested.
     removals: BTreeSet<MemberId>,
+    /// Voters whose demotion it has requested, and whose promotion it has not requested since.
+    demotions: BTreeSet<MemberId>,
     /// Its last request.
     last: Option<Command>,
 }
 
 impl Operator {
-    /// Whether it has requested the removal of this member.
+    /// Whether it has requested the removal of this member, or of its vote.
     pub(crate) fn is_removing(&self, id: MemberId) -> bool {
-        self.removals.contains(&id)
+        self.removals.contains(&id) || self.demotions.contains(&id)
     }
 
     /// A number for another operation.
@@ -116,8 +118,11 @@ impl FaultScheduler {
             // The change is based on the version before the last change.
             self.world.count_fault(Fault::StaleChange);
         }
-        if change == Change::Remove {
-            self.operator.removals.insert(subject);
+        match change {
+            Change::Remove => _ = self.operator.removals.insert(subject),
+            Change::Demote => _ = self.operator.demotions.insert(subject),
+            Change::Promote => _ = self.operator.demotions.remove(&subject),
+            Change::AddLearner => {}
         }
         let name = self.boundary_name_length(change);
         let command = Command::Change { version, operation, change, subject: subject.0, name };

@@ -173,6 +173,24 @@ fn a_writer_and_a_feed_that_have_missed_a_purged_deletion_fail() {
     assert_eq!((log.gap(log.feed(1), "a:*", 1), log.gap(log.feed(1), "b:*", 1)), (Some(2), None));
 }
 
+/// The watch gets the row `a:2` without `a:1`, which the table has never had before the deletion.
+#[test]
+fn a_watch_behind_a_purge_is_consistent_only_from_its_deletion_on() {
+    let mut log = Log::with_rules(&[category("a", Lifetime::Forever)]);
+    log.append(event("x", "b:1"));
+    let (feed, began_at) = (log.feed(1), Index(1));
+    log.append(event("x", "a:1"));
+    log.append(event("x", "a:2"));
+    log.append(tombstone("a:1", SystemEntryKind::Delete));
+    let consistent_from = |log: &Log, tag: &str| {
+        let names = Footprint::of(&query(&[], tag), log.state.hasher());
+        feed.consistent_from(log.state.history(), &names, began_at, began_at, log.state.last_index())
+    };
+    assert_eq!(consistent_from(&log, "a:*"), began_at);
+    log.purge();
+    assert_eq!((consistent_from(&log, "a:*"), consistent_from(&log, "b:*")), (Index(4), began_at));
+}
+
 #[test]
 fn a_feed_that_catches_up_learns_of_an_end_that_is_dropped_ahead_of_it() {
     let mut log = Log::with_rules(&[category("a", Lifetime::MaxAge(HOUR))]);
