@@ -1,5 +1,6 @@
 //! Runs the commands, programs and outputs of README.md and the guides as they are written: see `page`.
 
+mod last_release;
 mod page;
 
 use page::{On, PAGES, Shell, follow, is_like, lines, runbooks_of};
@@ -21,6 +22,11 @@ fn root() -> PathBuf {
 
 /// Follows a page on this machine, with the programs that were built for this test.
 fn works(name: &str) -> TempDir {
+    works_as_in(&root(), name, str::to_owned)
+}
+
+/// Follows a page of the manual in the tree `manual`, with that tree's examples. `known` edits the page's blocks.
+fn works_as_in(manual: &Path, name: &str, known: impl Fn(&str) -> String) -> TempDir {
     let (root, scratch) = (root(), tempfile::Builder::new().prefix("guide-").tempdir().unwrap());
     let (folder, tools) = (scratch.path(), scratch.path().join(".tools"));
     fs::create_dir_all(folder.join("target")).unwrap();
@@ -28,7 +34,7 @@ fn works(name: &str) -> TempDir {
         symlink(Path::new(env!("CARGO_BIN_EXE_synod")).parent().unwrap(), folder.join(profile)).unwrap();
     }
     // A page that runs `make try` must get its program from that. The others say that the reader has run it.
-    if !fs::read_to_string(root.join(name)).unwrap().contains("\nmake try\n") {
+    if !fs::read_to_string(manual.join(name)).unwrap().contains("\nmake try\n") {
         fs::create_dir(folder.join("target/bin")).unwrap();
         symlink(env!("CARGO_BIN_EXE_synod"), folder.join("target/bin/synod")).unwrap();
     }
@@ -39,7 +45,14 @@ fn works(name: &str) -> TempDir {
     }
     let path = format!("{}:{}", tools.display(), std::env::var("PATH").unwrap());
     let mut shell = Shell::start(&root, folder, &[("PATH", path)]);
-    follow(&root, name, On::Machine, folder, &mut shell, str::to_owned);
+    if manual != root {
+        // A copy, so that the examples' relative paths lead to this tree's SDKs.
+        fs::remove_file(folder.join("examples")).unwrap();
+        assert!(
+            Command::new("cp").arg("-r").arg(manual.join("examples")).arg(folder).status().unwrap().success()
+        );
+    }
+    follow(manual, name, On::Machine, folder, &mut shell, known);
     drop(shell);
     scratch
 }

@@ -41,7 +41,7 @@ pub(crate) enum Suite {
     Search,
     /// Stock clients, the OpenTelemetry Collector, the OpenAPI tester, examples and guides
     Interop,
-    /// A rolling upgrade to the next format level
+    /// A rolling upgrade to the next format level, and the programs in the last release's manual
     Upgrade,
     /// The migration of logs that 0.1.0, 0.2.0 and 0.3.0 have stored
     Migration,

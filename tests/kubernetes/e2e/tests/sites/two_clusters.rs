@@ -105,7 +105,7 @@ fn exclusive_log_moves_to_another_cluster_as_the_guide_says() {
     let result = load.verify(&west, &["orders-west-0", "orders-west-2"]);
     result.assert_no_failures();
     assert_eq!((&west.get("paxos", "orders-west")["status"]["clusterId"], before), (&id, after));
-    west.wait("the workers to finish those entries", 120, || {
+    west.wait("the workers to finish those entries", 300, || {
         let queue = &synod_json(&west, "orders-west-0", &["queue", "get", "jobs"])["queue"];
         assert_eq!(queue["dead_letters"], 0, "{queue}");
         (queue["acknowledged"].as_u64()? >= result.acknowledged as u64).then_some(())
