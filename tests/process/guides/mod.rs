@@ -245,6 +245,12 @@ fn zones() {
 
 #[test]
 #[ignore = "suite: interop"]
+fn sites() {
+    works("docs/operate/sites.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
 fn gitops() {
     works("docs/operate/gitops.md");
 }
