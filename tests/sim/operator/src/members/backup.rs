@@ -238,7 +238,9 @@ impl Members {
             }
             if state.phase == RestorePhase::Done {
                 self.become_only_member(now, &uid, request.cluster, source_settings());
-                self.sources.extend(state.source.map(|source| (request.cluster, source)));
+                if let Some(source) = state.source {
+                    self.inherit(request.cluster, source);
+                }
                 let superseded = state.source.filter(|_| request.mode != RestoreMode::Copy);
                 self.backups.markers.extend(superseded.map(|source| (source, request.clone())));
             }

@@ -26,7 +26,8 @@ pub struct Jobs {
     times: Vec<i64>,
     /// The positions of the entries that retention has removed.
     expired: BTreeSet<usize>,
-    pub(crate) record: SpecRecord,
+    /// The operator's record.
+    pub record: SpecRecord,
 }
 
 /// A queue.

@@ -137,8 +137,17 @@ impl Members {
         let old =
             self.processes.get(uid).and_then(|process| self.disks.get(&process.volume)?.genesis.clone());
         if let Some(old) = old {
-            self.sources.insert(cluster, old.cluster);
             self.become_only_member(now, uid, cluster, old.settings);
+            self.inherit(cluster, old.cluster);
+        }
+    }
+
+    /// Makes a recovered or restored log the successor of `source`, whose record of the operator it keeps.
+    pub(super) fn inherit(&mut self, cluster: ClusterId, source: ClusterId) {
+        self.sources.insert(cluster, source);
+        let record = self.logs.get(&source).map(|log| log.jobs.record.clone());
+        if let (Some(record), Some(log)) = (record, self.logs.get_mut(&cluster)) {
+            log.jobs.record = record;
         }
     }
 

@@ -55,7 +55,7 @@ pub struct Sites {
     /// The spec of a site, apart from `sites`.
     base_spec: Value,
     log: ClusterId,
-    /// Number of recoveries that the user has approved. Each creates a log.
+    /// Number of recoveries and restores that the user has asked for. Each creates a log.
     recoveries: usize,
     operators: BTreeMap<&'static str, Operator>,
     faults: OperatorFaults,
@@ -286,7 +286,8 @@ impl Sites {
     /// The sites as the log records them.
     pub fn record(&self) -> Option<SiteRecord> {
         let documents = serde_json::Deserializer::from_slice(&self.log()?.jobs.record.data);
-        serde_json::from_value(documents.into_iter::<Value>().nth(1)?.ok()?).ok()
+        let record: SiteRecord = serde_json::from_value(documents.into_iter::<Value>().nth(1)?.ok()?).ok()?;
+        (record.log_id == self.log.to_string()).then_some(record)
     }
 
     /// The number of a site's voters, and of all its members.

@@ -1,4 +1,4 @@
-//! A user recovers a log that has lost its quorum, at one of its sites.
+//! A user recovers a log that has lost its quorum, or restores one that has lost all of its sites.
 
 use serde_json::{Value, json};
 
@@ -24,11 +24,23 @@ impl Sites {
         self.world.server.edit(RECOVERY, &json!({ "spec": approval }));
         self.recoveries += 1;
         let status = self.reconcile_recovery(site);
-        if let Some(new) = status["newClusterId"].as_str().and_then(|id| id.parse().ok()) {
+        self.follow_log_of(site);
+        status
+    }
+
+    /// Creates `site` without `sites`, and restores its archive. The invariants are about the new log from then on.
+    pub fn restore(&mut self, site: &'static str) {
+        self.recoveries += 1;
+        self.create(site, &[], &json!({ "sites": null, "restoreFrom": {} }));
+        self.run_until(1_200, |sites| sites.condition(site, "Ready").0 == "True");
+        self.follow_log_of(site);
+    }
+
+    fn follow_log_of(&mut self, site: &str) {
+        if let Some(new) = self.cluster(site)["status"]["clusterId"].as_str().and_then(|id| id.parse().ok()) {
             self.log = new;
             self.checker = Checker::default();
         }
-        status
     }
 
     /// Reconciles the recovery until it waits, and returns its status.

@@ -75,6 +75,9 @@ fn rotation_waits_until_the_other_site_has_the_new_ca() {
     s.annotate("demo", "synod.dev/rotate-ca", "1");
     s.annotate("west", "synod.dev/rotate-ca", "1");
     assert!(!s.run_until(300, is_rotated));
+    s.isolate("west");
     copy_ca(&mut s);
+    assert!(!s.run_until(300, is_rotated), "it waits for a site that is cut off");
+    s.heal();
     wait(&mut s, is_rotated);
 }

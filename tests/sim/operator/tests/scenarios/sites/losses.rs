@@ -102,3 +102,17 @@ fn recovery_uses_the_survivors_of_all_sites_and_leaves_one() {
     s.create("north", WITHOUT_DEMO, &json!({}));
     settle(&mut s, WITHOUT_DEMO);
 }
+
+#[test]
+fn log_that_has_lost_every_site_is_restored_alone_and_spread_again() {
+    let mut s = spread(&with_backup(), THREE);
+    let lost = s.cluster("demo")["status"]["clusterId"].clone();
+    THREE.iter().for_each(|(site, _)| s.destroy(site));
+    s.restore("demo");
+    assert_condition(&s, "demo", "Bootstrapped", "Restored", "");
+    assert_ne!(s.cluster("demo")["status"]["clusterId"], lost);
+    assert_eq!((s.members_at("demo"), s.record()), ((3, 3), None));
+    s.set_list("demo", THREE);
+    THREE[1..].iter().for_each(|(site, _)| s.create(site, THREE, &json!({})));
+    settle(&mut s, THREE);
+}

@@ -116,3 +116,14 @@ fn no_voter_stops_while_two_others_lack_their_link() {
     s.heal();
     settle(&mut s, ONE_EACH);
 }
+
+#[test]
+fn sites_run_different_versions_but_none_from_before_sites() {
+    let mut s = spread(&json!({ "replicas": 2 }), THREE);
+    let others = (s.pods("demo"), s.pods("north"));
+    s.edit("west", &json!({ "image": "sidecar:2" }));
+    settle(&mut s, THREE);
+    assert_eq!((s.pods("demo"), s.pods("north")), others);
+    // An operator of 0.5.0 reads the record as one JSON document, and writes none that it cannot read.
+    assert!(serde_json::from_slice::<Value>(&s.log().unwrap().jobs.record.data).is_err());
+}
