@@ -42,7 +42,7 @@ tests:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, condition: JobsReady, reason: Rejected}
             exp_annotations:
               summary: "The condition JobsReady of ns/shop is false."
-              description: "A queue or a schedule is not applied, or the loss of one zone would stop the log."
+              description: "A queue or a schedule is not applied, the sites disagree, or the loss of one zone or site would stop the log."
   - name: "SynodBacklogGrowing"
     interval: 1m
     input_series:
