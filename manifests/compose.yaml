@@ -1,4 +1,4 @@
-# A development log for docker compose: SYNOD_IMAGE=REGISTRY/synod-sidecar:0.6.0-dev docker compose -f manifests/compose.yaml up
+# A development log for docker compose: SYNOD_IMAGE=REGISTRY/synod-sidecar:0.6.0 docker compose -f manifests/compose.yaml up
 # Other services of the project use it with SYNOD_ENDPOINT=http://synod:7403, and this machine with http://127.0.0.1:7403.
 # It has neither TLS nor tokens, and its data ends with the container. It is tested on Podman, not on Docker.
 services:

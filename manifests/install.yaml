@@ -3558,14 +3558,14 @@ spec:
             fieldRef:
               fieldPath: metadata.namespace
         - name: SYNOD_SIDECAR_IMAGE
-          value: registry.invalid/synod-sidecar:0.6.0-dev
+          value: registry.invalid/synod-sidecar:0.6.0
         - name: SYNOD_CLUSTER_DOMAIN
           value: cluster.local
         - name: SYNOD_MAX_ROLLOUTS
           value: '1'
         - name: SYNOD_LOG
           value: info
-        image: registry.invalid/synod-operator:0.6.0-dev
+        image: registry.invalid/synod-operator:0.6.0
         imagePullPolicy: IfNotPresent
         livenessProbe:
           httpGet:

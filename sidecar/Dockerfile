@@ -1,5 +1,5 @@
 # The sidecar, static, in an otherwise empty image. From the repository's root:
-#   docker build -f sidecar/Dockerfile -t REGISTRY/synod-sidecar:0.6.0-dev .
+#   docker build -f sidecar/Dockerfile -t REGISTRY/synod-sidecar:0.6.0 .
 # How to renew the digest: docs/reference/remote-access.md. The compiler is that of rust-toolchain.toml, which rustup installs.
 FROM rust:1.95-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1 AS build
 WORKDIR /src

@@ -2,8 +2,8 @@ apiVersion: v2
 name: synod
 description: The operator of Synod, replicated logs for applications in Kubernetes
 type: application
-version: 0.6.0-dev
-appVersion: 0.6.0-dev
+version: 0.6.0
+appVersion: 0.6.0
 kubeVersion: ">=1.33.0-0"
 keywords: [log, consensus, paxos, replication, event-sourcing, operator]
 annotations:
@@ -14,9 +14,9 @@ annotations:
   artifacthub.io/operatorCapabilities: Deep Insights
   artifacthub.io/images: |
     - name: operator
-      image: registry.invalid/synod-operator:0.6.0-dev
+      image: registry.invalid/synod-operator:0.6.0
     - name: sidecar
-      image: registry.invalid/synod-sidecar:0.6.0-dev
+      image: registry.invalid/synod-sidecar:0.6.0
   artifacthub.io/crds: |
     - kind: PaxosCluster
       version: v1alpha1

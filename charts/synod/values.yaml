@@ -3,11 +3,11 @@
 # Set both repositories: no image is published, and registry.invalid does not exist.
 image:
   repository: registry.invalid/synod-operator
-  tag: 0.6.0-dev
+  tag: 0.6.0
   pullPolicy: IfNotPresent
 sidecarImage:
   repository: registry.invalid/synod-sidecar
-  tag: 0.6.0-dev
+  tag: 0.6.0
 # For the operator, and for members whose template names none. Each namespace with
 # a PaxosCluster needs its own copy of these Secrets.
 imagePullSecrets: []

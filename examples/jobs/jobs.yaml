@@ -45,5 +45,5 @@ spec:
       securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: jobs
-          image: REGISTRY/jobs:0.6.0-dev
+          image: REGISTRY/jobs:0.6.0
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }

@@ -13,6 +13,6 @@ spec:
     spec:
       containers:
         - name: kv-rust
-          image: REGISTRY/kv-rust:0.6.0-dev
+          image: REGISTRY/kv-rust:0.6.0
           ports:
             - containerPort: 8080

@@ -13,6 +13,6 @@ spec:
     spec:
       containers:
         - name: kv-typescript
-          image: REGISTRY/kv-typescript:0.6.0-dev
+          image: REGISTRY/kv-typescript:0.6.0
           ports:
             - containerPort: 8080

@@ -39,7 +39,7 @@ spec:
       securityContext: {runAsNonRoot: true, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: orders
-          image: REGISTRY/orders:0.6.0-dev
+          image: REGISTRY/orders:0.6.0
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           env:
             - {name: DATABASE, value: /data/orders.db}

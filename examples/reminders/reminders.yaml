@@ -39,5 +39,5 @@ spec:
       securityContext: { runAsNonRoot: true, seccompProfile: { type: RuntimeDefault } }
       containers:
         - name: reminders
-          image: REGISTRY/reminders:0.6.0-dev
+          image: REGISTRY/reminders:0.6.0
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }

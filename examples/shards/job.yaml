@@ -11,7 +11,7 @@ spec:
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: shards
-          image: REGISTRY/shards:0.6.0-dev
+          image: REGISTRY/shards:0.6.0
           args: [order, acme, kettle]
           env:
             - {name: OPEN_SHARDS, value: shard-a shard-b}

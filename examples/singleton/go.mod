@@ -2,7 +2,7 @@ module singleton
 
 go 1.27.0
 
-require synod.dev/sdk/go v0.6.0-dev
+require synod.dev/sdk/go v0.6.0
 
 require (
 	golang.org/x/net v0.65.0 // indirect

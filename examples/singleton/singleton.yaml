@@ -13,4 +13,4 @@ spec:
     spec:
       containers:
         - name: singleton
-          image: REGISTRY/singleton:0.6.0-dev
+          image: REGISTRY/singleton:0.6.0

@@ -14,7 +14,7 @@ spec:
     spec:
       containers:
         - name: sqlite
-          image: REGISTRY/sqlite:0.6.0-dev
+          image: REGISTRY/sqlite:0.6.0
           volumeMounts:
             - {name: replica, mountPath: /data}
           readinessProbe:

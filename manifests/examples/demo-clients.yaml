@@ -29,7 +29,7 @@ spec:
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: journal
-          image: registry.invalid/journal:0.6.0-dev
+          image: registry.invalid/journal:0.6.0
           args: [write, --id=web, --until-signal, --rate=10, --timeout=120]
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
 ---
@@ -49,7 +49,7 @@ spec:
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: journal
-          image: registry.invalid/journal:0.6.0-dev
+          image: registry.invalid/journal:0.6.0
           # Half an hour of work, unless SIGTERM ends it earlier.
           args: [write, --id=import, --count=18000, --rate=10, --timeout=120]
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}

@@ -35,7 +35,7 @@ spec:
               synod.dev/cluster: demo
       containers:
         - name: journal
-          image: registry.invalid/journal:0.6.0-dev
+          image: registry.invalid/journal:0.6.0
           imagePullPolicy: IfNotPresent
           args: [run]
           # What the namespace's Pod Security level requires.

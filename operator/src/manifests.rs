@@ -18,9 +18,9 @@ use crate::crd::{PaxosRecovery, classified_definition};
 
 /// Image of the sidecar if neither a spec nor the installation names one. No image is published, and nobody can register
 /// a host under `.invalid` (RFC 6761).
-pub const SIDECAR_IMAGE: &str = "registry.invalid/synod-sidecar:0.6.0-dev";
+pub const SIDECAR_IMAGE: &str = "registry.invalid/synod-sidecar:0.6.0";
 /// Image of the operator in `install.yaml`.
-pub const OPERATOR_IMAGE: &str = "registry.invalid/synod-operator:0.6.0-dev";
+pub const OPERATOR_IMAGE: &str = "registry.invalid/synod-operator:0.6.0";
 /// Namespace of the operator in `install.yaml`.
 pub const NAMESPACE: &str = "synod-system";
 /// Name of the operator's objects.

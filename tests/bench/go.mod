@@ -20,7 +20,7 @@ require (
 	go.uber.org/zap v1.28.0 // silences that client's log
 	golang.org/x/sync v0.25.0 // runs callers, and returns their first error
 	golang.org/x/sys v0.51.0 // the system calls behind the delays
-	synod.dev/sdk/go v0.6.0-dev // the client of Synod
+	synod.dev/sdk/go v0.6.0 // the client of Synod
 )
 
 require (

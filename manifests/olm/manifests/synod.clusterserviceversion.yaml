@@ -6,10 +6,10 @@ metadata:
     alm-examples: '[{"apiVersion":"synod.dev/v1alpha1","kind":"PaxosCluster","metadata":{"name":"log"},"spec":{"replicas":3,"storage":{"size":"1Gi"}}},{"apiVersion":"synod.dev/v1alpha1","kind":"PaxosRecovery","metadata":{"name":"log"},"spec":{"clusterId":"00000000-0000-4000-8000-000000000000","clusterRef":{"name":"log"},"survivors":["0000000000000000"]}}]'
     capabilities: Deep Insights
     categories: Database
-    containerImage: registry.invalid/synod-operator:0.6.0-dev
+    containerImage: registry.invalid/synod-operator:0.6.0
     description: Replicated logs for applications in Kubernetes
     operatorframework.io/suggested-namespace: synod-system
-  name: synod.v0.6.0-dev
+  name: synod.v0.6.0
   namespace: placeholder
 spec:
   customresourcedefinitions:
@@ -73,7 +73,7 @@ spec:
                     fieldRef:
                       fieldPath: metadata.namespace
                 - name: SYNOD_SIDECAR_IMAGE
-                  value: registry.invalid/synod-sidecar:0.6.0-dev
+                  value: registry.invalid/synod-sidecar:0.6.0
                 - name: SYNOD_CLUSTER_DOMAIN
                   value: cluster.local
                 - name: SYNOD_MAX_ROLLOUTS
@@ -84,7 +84,7 @@ spec:
                   valueFrom:
                     fieldRef:
                       fieldPath: metadata.annotations['olm.targetNamespaces']
-                image: registry.invalid/synod-operator:0.6.0-dev
+                image: registry.invalid/synod-operator:0.6.0
                 imagePullPolicy: IfNotPresent
                 livenessProbe:
                   httpGet:
@@ -310,8 +310,8 @@ spec:
   provider:
     name: Synod
   relatedImages:
-  - image: registry.invalid/synod-operator:0.6.0-dev
+  - image: registry.invalid/synod-operator:0.6.0
     name: operator
-  - image: registry.invalid/synod-sidecar:0.6.0-dev
+  - image: registry.invalid/synod-sidecar:0.6.0
     name: sidecar
-  version: 0.6.0-dev
+  version: 0.6.0

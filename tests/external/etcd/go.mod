@@ -14,7 +14,7 @@ require (
 	google.golang.org/grpc v1.86.0
 	google.golang.org/protobuf v1.36.12
 	k8s.io/apiserver v0.37.4
-	synod.dev/sdk/go v0.6.0-dev
+	synod.dev/sdk/go v0.6.0
 )
 
 require (

@@ -40,7 +40,7 @@ from synod._stream import Stream
 from synod._subscription import Last, Start, Subscription, Until
 from synod._tables import Row, Table, TableUpdate
 
-__version__ = "0.6.0.dev0"
+__version__ = "0.6.0"
 __all__ = [
     "Aggregate",
     "AppendOptions",

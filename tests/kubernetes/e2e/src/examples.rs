@@ -48,7 +48,7 @@ impl Test {
         let image = self.example_image(name);
         let manifest = fs::read_to_string(root().join(format!("examples/{name}/{name}.yaml")));
         let manifest = manifest.expect("each recipe has a manifest");
-        let named = format!("REGISTRY/{name}:0.6.0-dev");
+        let named = format!("REGISTRY/{name}:0.6.0");
         assert!(manifest.contains(&named), "the manifest has no image {named}");
         manifest.replace(&named, &image)
     }

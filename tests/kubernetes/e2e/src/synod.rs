@@ -266,8 +266,8 @@ impl Test {
 /// If the manifest does not name both images.
 pub fn with_images(manifest: &str, operator: &str, sidecar: &str) -> String {
     let manifest = manifest
-        .replace("registry.invalid/synod-operator:0.6.0-dev", operator)
-        .replace("registry.invalid/synod-sidecar:0.6.0-dev", sidecar);
+        .replace("registry.invalid/synod-operator:0.6.0", operator)
+        .replace("registry.invalid/synod-sidecar:0.6.0", sidecar);
     assert!(manifest.contains(operator) && manifest.contains(sidecar), "the manifest names both images");
     manifest
 }

@@ -58,8 +58,8 @@ fn guides_work_on_kubernetes() {
     let image_command =
         format!("synod-cluster --root {} image --name {}", root.display(), test.local().layout().name);
     let known = |text: &str| {
-        text.replace("REGISTRY/journal:0.6.0-dev", &journal)
-            .replace("REGISTRY/kv:0.6.0-dev", &kv)
+        text.replace("REGISTRY/journal:0.6.0", &journal)
+            .replace("REGISTRY/kv:0.6.0", &kv)
             .replace("image: busybox:1", "image: localhost/busybox:1")
             .replace("synod-cluster image", &image_command)
             .replace("https://s3.example.com", &s3.endpoint())

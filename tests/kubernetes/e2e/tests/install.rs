@@ -223,7 +223,7 @@ fn olm_bundle_is_valid() {
     let version = std::fs::read_to_string(bundle.join("synod.clusterserviceversion.yaml")).unwrap();
     // The manager puts it into the namespace of its subscription.
     test.apply(&version.replace("namespace: placeholder", &format!("namespace: {}", test.namespace)));
-    let version = test.get("clusterserviceversion", "synod.v0.6.0-dev");
+    let version = test.get("clusterserviceversion", "synod.v0.6.0");
     let listed = version["spec"]["relatedImages"].to_string();
     assert!(["synod-operator:", "synod-sidecar:"].iter().all(|image| listed.contains(image)), "{listed}");
     let examples = &version["metadata"]["annotations"]["alm-examples"];

@@ -264,7 +264,7 @@ spec:
       terminationGracePeriodSeconds: 30
       containers:
         - name: operator
-          image: "registry.invalid/synod-operator:0.6.0-dev"
+          image: "registry.invalid/synod-operator:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [synod-operator]
           env:
@@ -277,7 +277,7 @@ spec:
                 fieldRef:
                   fieldPath: metadata.namespace
             - name: SYNOD_SIDECAR_IMAGE
-              value: "registry.invalid/synod-sidecar:0.6.0-dev"
+              value: "registry.invalid/synod-sidecar:0.6.0"
             - name: SYNOD_CLUSTER_DOMAIN
               value: "cluster.local"
             - name: SYNOD_MAX_ROLLOUTS
@@ -396,7 +396,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: test
-      image: "registry.invalid/synod-operator:0.6.0-dev"
+      image: "registry.invalid/synod-operator:0.6.0"
       imagePullPolicy: IfNotPresent
       command: [synod-operator, check]
       env:
@@ -409,7 +409,7 @@ spec:
             fieldRef:
               fieldPath: metadata.namespace
         - name: SYNOD_SIDECAR_IMAGE
-          value: "registry.invalid/synod-sidecar:0.6.0-dev"
+          value: "registry.invalid/synod-sidecar:0.6.0"
         - name: SYNOD_CLUSTER_DOMAIN
           value: "cluster.local"
         - name: SYNOD_MAX_ROLLOUTS

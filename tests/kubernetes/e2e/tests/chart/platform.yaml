@@ -186,7 +186,7 @@ spec:
       terminationGracePeriodSeconds: 30
       containers:
         - name: operator
-          image: "registry.example/synod-operator:0.6.0-dev"
+          image: "registry.example/synod-operator:0.6.0"
           imagePullPolicy: IfNotPresent
           command: [synod-operator]
           env:
@@ -199,7 +199,7 @@ spec:
                 fieldRef:
                   fieldPath: metadata.namespace
             - name: SYNOD_SIDECAR_IMAGE
-              value: "registry.example/synod-sidecar:0.6.0-dev"
+              value: "registry.example/synod-sidecar:0.6.0"
             - name: SYNOD_CLUSTER_DOMAIN
               value: "cluster.local"
             - name: SYNOD_MAX_ROLLOUTS
@@ -264,7 +264,7 @@ spec:
       type: RuntimeDefault
   containers:
     - name: test
-      image: "registry.example/synod-operator:0.6.0-dev"
+      image: "registry.example/synod-operator:0.6.0"
       imagePullPolicy: IfNotPresent
       command: [synod-operator, check]
       env:
@@ -277,7 +277,7 @@ spec:
             fieldRef:
               fieldPath: metadata.namespace
         - name: SYNOD_SIDECAR_IMAGE
-          value: "registry.example/synod-sidecar:0.6.0-dev"
+          value: "registry.example/synod-sidecar:0.6.0"
         - name: SYNOD_CLUSTER_DOMAIN
           value: "cluster.local"
         - name: SYNOD_MAX_ROLLOUTS
