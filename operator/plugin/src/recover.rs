@@ -10,7 +10,7 @@ use clap::Args;
 use kube::ResourceExt;
 use serde_json::json;
 use synod_operator::crd::{
-    ClusterRef, PaxosRecovery, PaxosRecoverySpec, PaxosRecoveryStatus, Phase, RecoveryOrder,
+    ClusterRef, PaxosClusterStatus, PaxosRecovery, PaxosRecoverySpec, PaxosRecoveryStatus, Phase,
 };
 
 use super::tables::Response;
@@ -50,22 +50,24 @@ impl Recover {
         };
         match &self.approve {
             Some(digest) => self.approve(log, digest),
-            None => self.report(log, object.status.recovery.as_ref()),
+            None => self.report(log, &object.status),
         }
     }
 
     /// Asks for a report, or watches the recovery that was approved already.
-    fn report(&self, log: &str, order: Option<&RecoveryOrder>) -> Result<String, PluginError> {
+    fn report(&self, log: &str, observed: &PaxosClusterStatus) -> Result<String, PluginError> {
         let cluster = &self.args.cluster;
         // The same request has the same name, and a log that is recovered again has another id.
         let name = format!("{}-{}", cluster.name, log.split('-').next().unwrap_or(log));
-        if let Some(order) = order {
+        if let Some(order) = &observed.recovery {
             // Any PaxosRecovery continues it, and the original one may have been deleted.
             cluster.request(&name, log, &order.survivors)?;
             return self.watch(&name);
         }
         let responses = cluster.query_all(&cluster.pods()?, "status");
-        let survivors = survivors(&cluster.name, log, &responses).or_else(rejection_error)?;
+        let mut survivors = survivors(&cluster.name, log, &responses).or_else(rejection_error)?;
+        let remote = remote_survivors(observed);
+        survivors.extend_from_slice(&remote);
         let known: Option<PaxosRecovery> = cluster.kubectl.find(RESOURCE, &name)?;
         // If the survivors differ from the approved ones, a new report is needed.
         if known.as_ref().is_some_and(|known| is_approved(known) && known.spec.survivors == survivors) {
@@ -79,7 +81,10 @@ impl Recover {
         cluster.request(&name, log, &survivors)?;
         let (mut status, mut last_message, started) =
             (PaxosRecoveryStatus::default(), String::new(), Instant::now());
+        let mut is_outdated = false;
         let result = poll_for(WATCH_TIMEOUT, || {
+            // The status may not have shown the loss of another site yet, or its return.
+            is_outdated = observed.sites.is_some() && remote_survivors(&cluster.object()?.status) != remote;
             status = status_of(&cluster.kubectl.json(&["get", RESOURCE, &name])?);
             if status.phase.is_none() && started.elapsed() >= HINT_AFTER {
                 print_progress(&mut last_message, NO_REPORT_HINT);
@@ -88,8 +93,11 @@ impl Recover {
             if !is_over {
                 print_progress(&mut last_message, &status.message);
             }
-            Ok(is_over.then_some(()))
+            Ok((is_over || is_outdated).then_some(()))
         })?;
+        if is_outdated {
+            return self.run();
+        }
         let message = &status.message;
         match (result, status.phase) {
             (None, None) => rejection_error(format!(
@@ -239,6 +247,12 @@ fn survivors(name: &str, log: &str, responses: &[Response]) -> Result<Vec<String
     })
 }
 
+/// Ids of the members at other sites that the operator reaches. This command has no access to their pods.
+fn remote_survivors(status: &PaxosClusterStatus) -> Vec<String> {
+    let reached = status.remote_members.iter().filter(|member| member.healthy);
+    reached.filter_map(|member| member.member_id.clone()).collect()
+}
+
 /// The PaxosRecovery whose report has this digest; else why it cannot be approved like this.
 fn approved<'a>(
     all: &'a [PaxosRecovery],
@@ -317,6 +331,13 @@ mod tests {
             let result = of(responses).unwrap_err();
             assert!(result.contains(why), "{result}");
         }
+    }
+
+    #[test]
+    fn reachable_members_of_other_sites_survive() {
+        let member = |id, healthy| json!({ "pod": "west-0", "memberId": id, "role": "Voter", "leader": false, "healthy": healthy });
+        let status = json!({ "remoteMembers": [member("b1", true), member("b2", false)] });
+        assert_eq!(remote_survivors(&serde_json::from_value(status).unwrap()), ["b1"]);
     }
 
     /// An approved recovery is only watched: requesting a new report would withdraw the approval.

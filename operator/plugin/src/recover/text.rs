@@ -4,6 +4,7 @@ use crate::Cluster;
 use crate::tables;
 use crate::tables::Response;
 use synod_operator::crd::{PaxosRecoveryStatus, RecoveryReport};
+use synod_operator::model::names::site_of_pod;
 
 /// What would be kept and lost, and the command that approves it.
 pub(super) fn report(cluster: &Cluster, report: &RecoveryReport, responses: &[Response]) -> String {
@@ -41,7 +42,11 @@ pub(super) fn report(cluster: &Cluster, report: &RecoveryReport, responses: &[Re
     let mut homes: Vec<_> = destroyed.iter().map(|id| (former_pod(id, responses), id)).collect();
     homes.sort_by_key(|(pod, _)| pod.as_ref().map(|pod| (pod.len(), pod.clone())));
     for (pod, id) in homes {
-        let now = describe_current_pod(pod.as_deref(), responses);
+        let now = match pod.as_deref() {
+            // Its volume may be intact, which "no pod" would seem to deny.
+            Some(pod) if site_of_pod(pod) != cluster.name => "unknown: another site".into(),
+            pod => describe_current_pod(pod, responses),
+        };
         missing.add_row(vec![pod.unwrap_or_else(|| "-".into()), id.clone(), now]);
     }
     format!(
