@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use crate::common::{Cluster, append_numbers, binary, stderr, until};
 
 /// Longer than the lock's TTL and a ping, so that a hook that could go on would have.
-const PATIENCE: Duration = Duration::from_secs(8);
+const OBSERVATION_TIME: Duration = Duration::from_secs(8);
 
 fn start_hook(cluster: &Cluster, member: usize) -> Child {
     let dir = cluster.members[member].data_dir.to_str().unwrap();
@@ -30,7 +30,7 @@ async fn assert_permitted(hook: Child) -> String {
 }
 
 async fn assert_waits(hook: &mut Child) {
-    sleep(PATIENCE).await;
+    sleep(OBSERVATION_TIME).await;
     assert_eq!(hook.try_wait().unwrap(), None);
 }
 

@@ -16,7 +16,7 @@ use super::{Cluster, Format, Kubectl, PluginError, RESOURCE};
 use synod_operator::crd::{DeclarationState, FieldClass, PaxosCluster, PendingChange};
 use synod_operator::members::{job_declarations, report};
 use synod_operator::model::names::CONTAINER;
-use synod_operator::model::observation::Report;
+use synod_operator::model::report::Report;
 use synod_operator::plan::changes::{Review, ReviewError, review};
 use synod_operator::validate::{Desired, Part, validate};
 use synod_operator::{build, manifests, status};

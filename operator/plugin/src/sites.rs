@@ -75,7 +75,7 @@ impl Ca {
 }
 
 fn is_primary(object: &ClusterObject) -> bool {
-    object.status.sites.as_ref().is_some_and(|sites| sites.primary_uid == object.uid())
+    object.status.sites.as_ref().is_some_and(|sites| sites.is_primary(object.uid()))
 }
 
 fn promote(cluster: &Cluster) -> Result<String, PluginError> {
@@ -121,7 +121,11 @@ pub(super) fn describe(object: &ClusterObject) -> String {
         };
         let wanted = record.voters_of(&site.name);
         let change = if voters == wanted as usize { String::new() } else { format!(" instead of {wanted}") };
-        format!("  {}{role}: {voters} voters{change}, {healthy} of {total} members healthy\n", site.name)
+        let plural = if voters == 1 { "" } else { "s" };
+        format!(
+            "  {}{role}: {voters} voter{plural}{change}, {healthy} of {total} members healthy\n",
+            site.name
+        )
     };
     format!("\nSites:\n{}", record.all().map(line).collect::<String>())
 }

@@ -18,7 +18,8 @@ use crate::context::Context;
 use crate::error::Error;
 use crate::members::Access;
 use crate::model::names::{ANNOTATION_ISSUER, ANNOTATION_ROTATE};
-use crate::model::observation::{Observed, Trust};
+use crate::model::observation::Observed;
+use crate::model::report::Trust;
 use crate::observe::{Observation, ca, read_secret, secret_field, to_offset_date_time};
 use crate::tls::{CertificateAuthority, has_hosts, is_renewal_due, is_stale, split_bundle};
 use crate::validate::Desired;
@@ -102,7 +103,7 @@ fn missing_ca(desired: &Desired) -> Error {
 /// Only the primary site makes a new CA. The user copies that to the others.
 fn may_rotate(desired: &Desired) -> bool {
     let record = desired.sites.as_ref().and_then(|sites| sites.recorded.as_ref());
-    !desired.has_other_sites() || record.is_some_and(|record| record.primary_uid == desired.name.uid)
+    !desired.has_other_sites() || record.is_some_and(|record| record.is_primary(&desired.name.uid))
 }
 
 /// Adopts a Secret if it is an orphan, and updates its labels and annotations. Its data may not be written for months.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::jiff::Timestamp;
 
 use crate::model::names::MemberId;
-use crate::model::observation::Peer;
+use crate::model::report::Peer;
 
 /// Time between two comparisons of a member's lag. It spans several reconciles, so that a burst of appends decides little.
 const WINDOW_SECONDS: i64 = 60;

@@ -3,7 +3,7 @@
 use k8s_openapi::jiff::Timestamp;
 
 use crate::model::names::MemberId;
-use crate::model::observation::Ballot;
+use crate::model::report::Ballot;
 
 /// Seconds for which a candidate must be fit before the first attempt.
 const HOLD_DOWN_SECONDS: i64 = 30;

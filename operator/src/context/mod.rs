@@ -21,7 +21,8 @@ use crate::build::Kind;
 use crate::crd::{PaxosCluster, PaxosClusterStatus};
 use crate::members::{GrpcMembers, Members};
 use crate::model::names::MemberId;
-use crate::model::observation::{ObservedNode, Peer};
+use crate::model::observation::ObservedNode;
+use crate::model::report::Peer;
 use crate::validate::Desired;
 use metrics::Metrics;
 

@@ -68,6 +68,11 @@ pub struct SiteRecord {
 }
 
 impl SiteRecord {
+    /// Whether the PaxosCluster with this UID is the primary site. A later one of the same name is not.
+    pub fn is_primary(&self, uid: &str) -> bool {
+        self.primary_uid == uid
+    }
+
     /// The site of this name, if it is in the list.
     pub fn listed(&self, name: &str) -> Option<&Site> {
         self.list.iter().find(|site| site.name == name)

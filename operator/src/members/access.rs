@@ -2,7 +2,8 @@
 
 use super::{Credentials, Target};
 use crate::model::names::ClusterName;
-use crate::model::observation::{ObservedPod, Trust};
+use crate::model::observation::ObservedPod;
+use crate::model::report::Trust;
 use crate::model::sites::RemotePod;
 use crate::tls::CertifiedKey;
 use crate::validate::Desired;

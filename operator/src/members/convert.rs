@@ -8,7 +8,7 @@ use synod_types::retention::{Policy, PolicyError, RuleFields};
 
 use crate::crd::{HistoryStatus, RetentionStatus};
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::observation::{
+use crate::model::report::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
 };
 use crate::model::settings::{Retention, RetentionSettings, Settings, Tiering, VersionedSettings};

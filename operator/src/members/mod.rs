@@ -23,7 +23,7 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 
 use crate::model::backup::{ArchiveListing, ArchiveLocation, BackupReport, ForcedTakeover, RestoreRequest};
 use crate::model::names::{ClusterId, MemberId, PORT_ADMIN};
-use crate::model::observation::{Report, VolumeReport};
+use crate::model::report::{Report, VolumeReport};
 use crate::model::settings::{RetentionSettings, Settings, Tiering};
 use crate::plan::{Change, StopPermit};
 use crate::tls::CertifiedKey;

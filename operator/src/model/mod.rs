@@ -5,5 +5,6 @@ pub mod names;
 pub mod observation;
 pub mod publication;
 pub mod rejection;
+pub mod report;
 pub mod settings;
 pub mod sites;

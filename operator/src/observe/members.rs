@@ -7,7 +7,8 @@ use futures::future::join_all;
 use crate::context::Context;
 use crate::members::{Access, Target, target};
 use crate::members::{MemberError, MemberRequest, MemberResponse};
-use crate::model::observation::{ObservedPod, Report, Trust};
+use crate::model::observation::ObservedPod;
+use crate::model::report::{Report, Trust};
 use crate::validate::Desired;
 
 /// What the members reported, by ordinal. [`crate::model::observation::Observed`] describes the fields.

@@ -29,10 +29,9 @@ use crate::model::names::{
     ANNOTATION_CONFIRM_RESTORE, ANNOTATION_ERASURES, ANNOTATION_FORCE_TAKEOVER, ANNOTATION_IGNORE_ARCHIVE,
     ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER, MemberId,
 };
-use crate::model::observation::{
-    Observed, ObservedNode, ObservedPod, ObservedPvc, ObservedSet, Report, Write,
-};
+use crate::model::observation::{Observed, ObservedNode, ObservedPod, ObservedPvc, ObservedSet, Write};
 use crate::model::rejection::Rejection;
+use crate::model::report::Report;
 use crate::model::sites::PodRef;
 use crate::plan::{self, BlockerKind};
 use crate::validate::Desired;

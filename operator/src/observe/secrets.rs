@@ -9,7 +9,7 @@ use crate::build::Kind;
 use crate::context::Context;
 use crate::crd::TlsMode;
 use crate::error::Error;
-use crate::model::observation::Trust;
+use crate::model::report::Trust;
 use crate::observe::ownership::check_owner;
 use crate::tls::{CertificateAuthority, CertifiedKey, has_hosts, needs_reissue, split_bundle, tls_id, uris};
 use crate::validate::Desired;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use super::view::unreachable_reason;
 use crate::crd::OperationType;
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::observation::{MemberState, Report};
+use crate::model::report::{MemberState, Report};
 use crate::validate::Part;
 
 use super::{Blocker, BlockerKind, Decision, Step, View, majority, restore, sites, size};

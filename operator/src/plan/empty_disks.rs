@@ -3,7 +3,7 @@
 use super::View;
 use super::view::unreachable_reason;
 use crate::model::names::MemberId;
-use crate::model::observation::MemberState;
+use crate::model::report::MemberState;
 
 impl View<'_> {
     /// Whether the disk of an ordinal and its pod are about to be deleted, whatever the operator does.

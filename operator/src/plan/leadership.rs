@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use crate::crd::OperationType;
 use crate::model::names::MemberId;
-use crate::model::observation::{DiskSpace, MemberState};
+use crate::model::report::{DiskSpace, MemberState};
 use crate::model::sites::PodRef;
 
 use super::{Blocker, BlockerKind, Decision, Operation, Step, View};

@@ -3,7 +3,8 @@
 
 use crate::crd::Budget;
 use crate::model::names::MemberId;
-use crate::model::observation::{MemberState, ObservedPod, Report, Write};
+use crate::model::observation::{ObservedPod, Write};
+use crate::model::report::{MemberState, Report};
 
 use super::view::majority;
 use super::{PvcIdentity, RoleLabel, Step, View, sites};
@@ -22,6 +23,20 @@ pub(super) fn min_available(view: &View<'_>, leaving: Option<MemberId>, rolling:
         // No member is reachable: keep the budget that was calculated when more was known.
         return u32::try_from(current).ok();
     }
+    let protected = match view.desired.has_other_sites() {
+        true => sites::min_available(view, leaving, rolling),
+        false => protected_voters(view, leaving, rolling),
+    };
+    let wanted = u32::try_from(protected + miscounted_pods(view, leaving)).ok();
+    // Never lower the budget without a leader: only a leader can report that a voter is back.
+    if view.leader.is_none() {
+        return wanted.max(current_budget(view));
+    }
+    wanted
+}
+
+/// Number of voters that must stay available in a log without other sites.
+fn protected_voters(view: &View<'_>, leaving: Option<MemberId>, rolling: bool) -> usize {
     let mut voters = view.voters();
     if let Some(leaving) = leaving {
         voters.remove(&leaving);
@@ -35,15 +50,7 @@ pub(super) fn min_available(view: &View<'_>, leaving: Option<MemberId>, rolling:
         majority(voters.len().max(target))
     };
     inject!(BudgetTooLow, quorum = quorum.saturating_sub(1));
-    let protected = if is_budget_locked(view) { quorum.max(voters.len()) } else { quorum };
-    let protected =
-        if view.desired.has_other_sites() { sites::min_available(view, leaving, rolling) } else { protected };
-    let wanted = u32::try_from(protected + miscounted_pods(view, leaving)).ok();
-    // Never lower the budget without a leader: only a leader can report that a voter is back.
-    if view.leader.is_none() {
-        return wanted.max(current_budget(view));
-    }
-    wanted
+    if is_budget_locked(view) { quorum.max(voters.len()) } else { quorum }
 }
 
 fn current_budget(view: &View<'_>) -> Option<u32> {

@@ -2,7 +2,8 @@
 //! independently of the step, with or without a quorum. docs: design/operator-rules.md, rules 11 and 14.
 
 use crate::crd::WhenDeleted;
-use crate::model::observation::{ObservedPvc, Report, StorageChange};
+use crate::model::observation::{ObservedPvc, StorageChange};
+use crate::model::report::Report;
 use crate::validate::AutoGrowRule;
 
 use super::{PvcChange, PvcPatch, View};

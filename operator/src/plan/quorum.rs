@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::model::names::MemberId;
-use crate::model::observation::{MemberState, Report};
+use crate::model::report::{MemberState, Report};
 
 use super::view::{View, majority, unreachable_reason};
 use super::{Blocker, BlockerKind};

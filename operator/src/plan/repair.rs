@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::crd::OperationType;
-use crate::model::observation::{MemberState, ObservedPod};
+use crate::model::observation::ObservedPod;
+use crate::model::report::MemberState;
 
 use super::{Decision, Step, View};
 

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use crate::crd::{OperationType, ReplacePolicy};
 use crate::model::names::MemberId;
-use crate::model::observation::{FailureKind, MemberState, ObservedPvc};
+use crate::model::observation::{FailureKind, ObservedPvc};
+use crate::model::report::MemberState;
 
 use super::{BlockerKind, Decision, Operation, Step, View, departure, scale_down, scale_up};
 

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::observation::{Config, MemberState, Observed, Report};
+use crate::model::observation::Observed;
+use crate::model::report::{Config, MemberState, Report};
 use crate::model::sites::PodRef;
 use crate::validate::Desired;
 

@@ -3,7 +3,7 @@
 //! StatefulSet + 1 -> the pod runs with an empty disk and a new member id -> Join -> AddLearner -> caught up -> Promote.
 //! docs: design/operator-rules.md, rule 6.
 
-use crate::model::observation::{MemberState, Report};
+use crate::model::report::{MemberState, Report};
 
 use super::view::unreachable_reason;
 use super::{BlockerKind, Change, Decision, Standing, Step, View, operation_id};

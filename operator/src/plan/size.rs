@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use super::{Blocker, BlockerKind, Decision, Step, View, majority};
 use crate::crd::OperationType;
 use crate::model::names::MAX_MEMBERS;
-use crate::model::observation::{MemberState, ObservedPvc};
+use crate::model::observation::ObservedPvc;
+use crate::model::report::MemberState;
 use crate::model::sites::PodRef;
 use crate::validate::Invalid;
 

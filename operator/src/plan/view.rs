@@ -12,9 +12,8 @@ use k8s_openapi::jiff::Timestamp;
 use crate::build::claims;
 use crate::crd::OperationType;
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::observation::{
-    Config, DiskSpace, MemberState, Observed, ObservedPod, ObservedPvc, ObservedSet, Peer, Removed, Report,
-};
+use crate::model::observation::{Observed, ObservedPod, ObservedPvc, ObservedSet};
+use crate::model::report::{Config, DiskSpace, MemberState, Peer, Removed, Report};
 use crate::model::sites::PodRef;
 use crate::validate::Desired;
 

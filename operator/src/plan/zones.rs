@@ -2,7 +2,7 @@
 
 use super::{Decision, Step, View};
 use crate::crd::OperationType;
-use crate::model::observation::{DiskSpace, Report};
+use crate::model::report::{DiskSpace, Report};
 use crate::model::sites::PodRef;
 
 impl<'a> View<'a> {

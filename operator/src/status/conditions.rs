@@ -16,7 +16,7 @@ use k8s_openapi::jiff::Timestamp;
 use crate::build;
 use crate::crd::{Condition, ConditionType, OperationType, PaxosClusterStatus, Reason, ReplacePolicy};
 use crate::model::names::MemberId;
-use crate::model::observation::MemberState;
+use crate::model::report::MemberState;
 use crate::plan::Outcome;
 use crate::plan::{BlockerKind, Cause, Plan, Step, View, majority};
 

@@ -27,8 +27,9 @@ use crate::crd::{
     PaxosClusterStatus, Reason, RetentionStatus,
 };
 use crate::model::names::MemberId;
-use crate::model::observation::{MemberState, Observed, ObservedPvc};
+use crate::model::observation::{Observed, ObservedPvc};
 use crate::model::rejection::Rejection;
+use crate::model::report::MemberState;
 use crate::plan::Outcome;
 use crate::plan::{Operation, Plan, Step, View};
 use crate::validate::{Desired, Part};

@@ -2,7 +2,7 @@
 
 use super::condition_value::{ConditionValue, condition_value};
 use crate::crd::{Backup, MemberRole, MemberStatus, PaxosClusterStatus, Reason, SiteRecord, describe_sites};
-use crate::model::observation::ConfigMember;
+use crate::model::report::ConfigMember;
 use crate::model::settings::{RetentionSettings, Settings};
 use crate::plan::{Standing, View, majority};
 use crate::validate::Part;
@@ -51,7 +51,7 @@ pub(super) fn other_list_in_force(view: &View<'_>) -> Option<String> {
         return None;
     }
     let name = &view.desired.name.name;
-    if record.primary_uid != view.desired.name.uid {
+    if !record.is_primary(&view.desired.name.uid) {
         return Some(format!(
             "spec.sites differs from the list in force, which is {in_force}: edit it at the primary site {}, or run `kubectl synod \
              admin site promote {name}`",
@@ -143,7 +143,7 @@ fn differences(view: &View<'_>, record: &SiteRecord) -> Vec<String> {
             desired.permanent_replicas()
         ));
     }
-    if record.primary == name.name && record.primary_uid != name.uid {
+    if record.primary == name.name && !record.is_primary(&name.uid) {
         found.push(format!(
             "the primary site was an earlier PaxosCluster: run `kubectl synod admin site promote {}`",
             name.name

@@ -3,7 +3,8 @@
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::*;
-use crate::model::observation::{DiskSpace, FailureKind, PodFailure};
+use crate::model::observation::{FailureKind, PodFailure};
+use crate::model::report::DiskSpace;
 use crate::plan::tests::fixture::{Fixture, desired};
 
 /// Type, status and reason of a condition.
@@ -49,7 +50,7 @@ fn cluster_with_outdated_pods_is_not_ready_even_if_no_roll_is_due() {
 #[test]
 fn connected_but_inactive_voter_does_not_count_as_available() {
     let mut f = Fixture::formed(3);
-    f.set_state(2, crate::model::observation::MemberState::Recovering);
+    f.set_state(2, crate::model::report::MemberState::Recovering);
     let unreachable = f.observed.reports.remove(&1).unwrap().member;
     assert_eq!(
         condition_of(&f.status(), "Available"),

@@ -152,7 +152,7 @@ fn other_sites(known: &[&Site], own: &ClusterName, status: &PaxosClusterStatus) 
 
 /// Any site may come to lead. A leader with another archive, or with none, would let the log trim what the archive still lacks.
 fn backup_in_force(wanted: Option<Backup>, record: &SiteRecord, own: &ClusterName) -> Option<Backup> {
-    let is_primary = record.primary_uid == own.uid;
+    let is_primary = record.is_primary(&own.uid);
     let Some(recorded) = &record.backup else { return wanted.filter(|_| is_primary) };
     let Some(wanted) = wanted.filter(|wanted| wanted.is_same_archive(recorded, &own.name)) else {
         return Some(recorded.clone());

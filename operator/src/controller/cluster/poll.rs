@@ -13,7 +13,7 @@ use crate::crd::PaxosCluster;
 use crate::error::Error;
 use crate::members::{MemberRequest, MemberResponse, target};
 use crate::model::names::MemberId;
-use crate::model::observation::Report;
+use crate::model::report::Report;
 use crate::observe::Observation;
 use crate::plan::{RoleLabel, View, majority};
 use crate::validate::Desired;

@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use crate::crd::{PaxosRecoverySpec, PaxosRecoveryStatus, Phase, RecoveryOrder, RecoveryReport};
 use crate::model::names::{ClusterId, MemberId, site_of_pod};
-use crate::model::observation::{Config, MemberState, Report};
+use crate::model::report::{Config, MemberState, Report};
 use crate::plan::majority;
 
 /// Everything that one reconcile of a recovery knows.

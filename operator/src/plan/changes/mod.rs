@@ -19,7 +19,7 @@ use synod_proto::admin::v1::{JobDeclarationResults, SpecRecord};
 
 use crate::crd::{ChangesStatus, DeclarationState, PaxosCluster, describe_sites};
 use crate::model::names::ANNOTATION_CONFIRM;
-use crate::model::observation::Report;
+use crate::model::report::Report;
 use crate::model::settings::RetentionSettings;
 use crate::validate::{Desired, Part};
 pub use edit_time::{declared_at, last_edit, retain_last_edit, uncertain_start};
@@ -86,7 +86,7 @@ pub fn review(
     };
     let mut stored = Record::parse(&encoded.data)?;
     if let Some(sites) = stored.sites_of(id)
-        && sites.primary_uid != desired.name.uid
+        && !sites.is_primary(&desired.name.uid)
         && !mutant!(EverySiteIsPrimary)
     {
         return Err(ReviewError::NotPrimary(sites.primary.clone()));

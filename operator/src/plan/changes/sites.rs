@@ -9,7 +9,7 @@ use super::gate::{Change, Gate, Relation};
 use super::record::Record;
 use crate::crd::{Backup, Site, SiteRecord, describe_sites};
 use crate::model::names::{ClusterId, ClusterName, site_of_pod};
-use crate::model::observation::Report;
+use crate::model::report::Report;
 use crate::validate::{Desired, Part, SiteLayout};
 
 impl Record {

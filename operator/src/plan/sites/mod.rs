@@ -4,8 +4,8 @@
 //! all members. Operators never talk to each other. What they must agree on is in the log: the configuration, the record with the
 //! list of sites and the primary one, and the permit to stop a voter.
 
-mod dropped;
 mod join;
+mod removal;
 mod stops;
 mod votes;
 
@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 use super::{BlockerKind, Decision, Step, View, changes};
 use crate::crd::{OperationType, SiteRecord};
 use crate::model::names::{MemberId, site_of_pod};
-use crate::model::observation::ConfigMember;
+use crate::model::report::ConfigMember;
 use crate::model::sites::{LogRecord, PodRef};
 
-pub(super) use dropped::remove_dropped;
 pub(super) use join::join;
+pub(super) use removal::remove_dropped;
 pub(super) use stops::{min_available, permit_for, wait_for_other_sites};
 
 /// What a site may do to its log.
@@ -71,7 +71,7 @@ impl<'a> View<'a> {
         let name = &self.desired.name;
         match (&self.observed.sites.record, self.leader) {
             (Some(LogRecord { sites: Some(sites), .. }), _) => {
-                if sites.primary_uid == name.uid || mutant!(EverySiteIsPrimary) {
+                if sites.is_primary(&name.uid) || mutant!(EverySiteIsPrimary) {
                     Standing::Primary
                 } else if sites.listed(&name.name).is_some() {
                     Standing::Listed

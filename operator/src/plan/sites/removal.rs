@@ -4,7 +4,7 @@
 
 use crate::crd::OperationType;
 use crate::model::names::site_of_pod;
-use crate::model::observation::ConfigMember;
+use crate::model::report::ConfigMember;
 use crate::model::sites::PodRef;
 use crate::plan::{BlockerKind, Change, Decision, Step, View, operation_id};
 

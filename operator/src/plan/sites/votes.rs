@@ -2,7 +2,7 @@
 
 use crate::crd::OperationType;
 use crate::model::names::{MemberId, site_of_pod};
-use crate::model::observation::Report;
+use crate::model::report::Report;
 use crate::model::sites::PodRef;
 use crate::plan::{Blocker, BlockerKind, View, majority};
 

@@ -2,7 +2,7 @@
 
 use super::fixture::{Fixture, LOG};
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::observation::MemberState;
+use crate::model::report::MemberState;
 use crate::plan::{BlockerKind, Step};
 
 /// The disk of a bootstrap member is lost after the list was recorded and before all bootstrap members confirmed it.

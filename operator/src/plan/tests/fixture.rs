@@ -14,8 +14,10 @@ use crate::crd::{
 use crate::model::backup::{BackupReport, RestoreState};
 use crate::model::names::{ClusterId, MemberId};
 use crate::model::observation::{
-    Ballot, Config, ConfigMember, DiskSpace, FailureKind, MemberState, Observed, ObservedNode, ObservedPod,
-    ObservedPvc, ObservedSet, Peer, PodFailure, Removed, Report, Trust,
+    FailureKind, Observed, ObservedNode, ObservedPod, ObservedPvc, ObservedSet, PodFailure,
+};
+use crate::model::report::{
+    Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
 };
 use crate::model::settings::VersionedSettings;
 use crate::plan::{BlockerKind, Outcome, Plan, Step, plan};

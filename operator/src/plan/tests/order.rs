@@ -1,7 +1,8 @@
 //! Which step comes first.
 
 use super::fixture::Fixture;
-use crate::model::observation::{FailureKind, MemberState, Obstacle, ObstacleKind, Transfer};
+use crate::model::observation::{FailureKind, Obstacle, ObstacleKind, Transfer};
+use crate::model::report::MemberState;
 use crate::plan::{BlockerKind, Step};
 
 #[test]

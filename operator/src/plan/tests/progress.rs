@@ -7,7 +7,8 @@ use k8s_openapi::jiff::SignedDuration;
 use super::fixture::{Fixture, report};
 use crate::crd::OperationType;
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::observation::{DiskSpace, FailureKind, MemberState, ObservedPod, ObservedPvc, Transfer};
+use crate::model::observation::{FailureKind, ObservedPod, ObservedPvc, Transfer};
+use crate::model::report::{DiskSpace, MemberState};
 use crate::plan::{BlockerKind, Step, View, repair};
 
 /// With two voters, each restart stops the appends. If a third one is wanted, it comes first, unless no node can run it.

@@ -5,7 +5,8 @@ use k8s_openapi::jiff::SignedDuration;
 use super::fixture::{Fixture, desired};
 use crate::crd::ReplacePolicy;
 use crate::model::names::MemberId;
-use crate::model::observation::{FailureKind, MemberState, PodFailure};
+use crate::model::observation::{FailureKind, PodFailure};
+use crate::model::report::MemberState;
 use crate::plan::{BlockerKind, Plan, Step};
 
 /// The disk of a member is corrupt, its pod crash-loops, and a user requests a replacement.

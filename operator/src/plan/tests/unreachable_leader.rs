@@ -70,7 +70,7 @@ fn pod_of_an_unreachable_leader_is_not_force_deleted() {
 fn full_or_lagging_member_does_not_take_over() {
     let mut f = Fixture::formed(5);
     f.isolate_leader_from_operator(0, true);
-    f.report(1).disk_space = crate::model::observation::DiskSpace::Full;
+    f.report(1).disk_space = crate::model::report::DiskSpace::Full;
     f.report(2).chosen_through = 7;
     f.report(3).chosen_through = 900;
     let plan = f.next_plan();

@@ -4,7 +4,8 @@ use k8s_openapi::jiff::SignedDuration;
 
 use super::fixture::{Fixture, desired};
 use crate::crd::AutoGrow;
-use crate::model::observation::{StorageChange, VolumeReport};
+use crate::model::observation::StorageChange;
+use crate::model::report::VolumeReport;
 use crate::plan::{BlockerKind, PvcChange, Step};
 
 /// A full disk may be the reason why the quorum is lost.

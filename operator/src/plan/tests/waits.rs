@@ -2,9 +2,8 @@
 
 use super::fixture::{Fixture, LOG, desired, empty_observation, report};
 use crate::model::names::{ClusterId, MemberId};
-use crate::model::observation::{
-    Config, ConfigMember, FailureKind, MemberState, ObservedPvc, PodFailure, Removed,
-};
+use crate::model::observation::{FailureKind, ObservedPvc, PodFailure};
+use crate::model::report::{Config, ConfigMember, MemberState, Removed};
 use crate::model::settings::{Settings, VersionedSettings};
 use crate::plan::{BlockerKind, Step, plan};
 

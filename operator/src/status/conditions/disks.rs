@@ -2,7 +2,7 @@
 
 use super::is_up;
 use crate::crd::Reason;
-use crate::model::observation::{DiskSpace, Report};
+use crate::model::report::{DiskSpace, Report};
 use crate::plan::{View, majority};
 use crate::status::backup::hold_advice;
 

@@ -3,7 +3,7 @@
 
 use super::{ConditionValue, append_unreadable_wal_reasons, condition_value};
 use crate::crd::{ConditionType, Reason};
-use crate::model::observation::{MemberState, Report};
+use crate::model::report::{MemberState, Report};
 use crate::plan::{BlockerKind, Plan, View, majority};
 
 /// An election is stuck after this many election timeouts, but not before [`MIN_ELECTION_SECONDS`].

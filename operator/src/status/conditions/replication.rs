@@ -2,7 +2,7 @@
 
 use crate::crd::{ConditionType, Reason};
 use crate::model::names::MemberId;
-use crate::model::observation::{MemberState, Peer};
+use crate::model::report::{MemberState, Peer};
 use crate::plan::View;
 
 /// Says so if a member has no working link to the current leader. A link to a former leader belongs to a failover.

@@ -15,7 +15,7 @@ mod tiering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use synod_operator::model::names::{ClusterId, MemberId, site_of_pod};
-use synod_operator::model::observation::{Config, ConfigMember, MemberState};
+use synod_operator::model::report::{Config, ConfigMember, MemberState};
 use synod_operator::model::settings::{Policy, Settings, VersionedSettings};
 use synod_proto::v1::ListMachinesResponse;
 use uuid::Uuid;

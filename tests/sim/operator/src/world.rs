@@ -504,8 +504,7 @@ impl World {
     }
 }
 
-const ACTIVE: synod_operator::model::observation::MemberState =
-    synod_operator::model::observation::MemberState::Active;
+const ACTIVE: synod_operator::model::report::MemberState = synod_operator::model::report::MemberState::Active;
 
 fn condition(kind: &str, holds: bool, now: i64) -> Value {
     let word = if holds { "True" } else { "False" };

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::crd::ClusterRef;
-use crate::model::observation::ConfigMember;
+use crate::model::report::ConfigMember;
 use crate::plan::tests::fixture;
 
 const OLD: ClusterId = ClusterId(7_u128.to_be_bytes());

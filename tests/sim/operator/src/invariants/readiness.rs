@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use synod_operator::model::names::{ANNOTATION_MEMBER, ANNOTATION_VOLUME, LABEL_RETIRED};
-use synod_operator::model::observation::MemberState;
+use synod_operator::model::report::MemberState;
 
 use crate::api::{CLUSTER, PODS, PVCS, SET, format_timestamp};
 

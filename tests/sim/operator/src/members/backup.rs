@@ -12,7 +12,7 @@ use synod_operator::model::backup::{
     ForcedTakeover, RestoreRequest, RestoreState, RestoreTarget, TrimHold,
 };
 use synod_operator::model::names::{ClusterId, site_of_pod};
-use synod_operator::model::observation::MemberState;
+use synod_operator::model::report::MemberState;
 use synod_operator::model::settings::Settings;
 
 use super::Members;

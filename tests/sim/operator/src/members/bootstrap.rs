@@ -1,7 +1,7 @@
 //! Bootstrap, joining, and recovery after a restart.
 
 use synod_operator::model::names::MemberId;
-use synod_operator::model::observation::MemberState;
+use synod_operator::model::report::MemberState;
 
 use super::{Genesis, Log, Members, Process, STARTUP_TIMEOUT, known_config, majority};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use synod_operator::model::names::{ClusterId, MemberId};
-use synod_operator::model::observation::MemberState;
+use synod_operator::model::report::MemberState;
 
 use super::{Disk, ELECTION_TIMEOUT, Members, majority};
 

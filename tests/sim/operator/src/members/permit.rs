@@ -2,7 +2,7 @@
 
 use synod_operator::members::MemberResponse;
 use synod_operator::model::names::{ClusterId, MemberId};
-use synod_operator::model::observation::MemberState;
+use synod_operator::model::report::MemberState;
 use synod_operator::plan::StopPermit;
 
 use super::{Disk, Members, majority};

@@ -2,7 +2,7 @@
 
 use synod_operator::members::{MemberError, MemberRequest, MemberResponse};
 use synod_operator::model::names::{ClusterId, MemberId};
-use synod_operator::model::observation::{
+use synod_operator::model::report::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust, VolumeReport,
 };
 use synod_operator::model::settings::{RetentionSettings, VersionedSettings};
