@@ -217,8 +217,20 @@ pub(crate) fn follow(
     known: impl Fn(&str) -> String,
 ) {
     let page = fs::read_to_string(root.join(name)).unwrap();
+    follow_blocks(root, (name, blocks(&page)), on, folder, shell, known);
+}
+
+/// As [`follow`], with some blocks of the page `name`.
+pub(crate) fn follow_blocks(
+    root: &Path,
+    (name, blocks): (&str, Vec<Block>),
+    on: On,
+    folder: &Path,
+    shell: &mut Shell,
+    known: impl Fn(&str) -> String,
+) {
     let mut printed: Option<(On, String)> = None;
-    for block in blocks(&page) {
+    for block in blocks {
         let at = format!("{name}:{}", block.line);
         let text = known(&block.text);
         if let Some(place) = block.runs_on() {

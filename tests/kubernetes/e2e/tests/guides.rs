@@ -5,15 +5,15 @@
 mod page;
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use page::{On, PAGES, Shell, blocks, follow, runbooks_of};
+use page::{On, PAGES, Shell, blocks, follow, follow_blocks, runbooks_of};
 use synod_e2e::Test;
 use synod_e2e::s3::S3Server;
 
 const README: &str = "README.md";
 const RELEASE: &str = "docs/operate/release.md";
-/// It needs a second cluster, so `sites` follows it.
+/// It needs a second cluster and faults, so the tests in `sites` follow it.
 pub(super) const SITES: &str = "docs/operate/sites.md";
 
 /// The operator is installed once for all tests. The manifests that a page installs are rendered and
@@ -101,32 +101,10 @@ pub(super) fn file_on_page(page: &str, file: &str) -> String {
 
 /// Runs a page's commands in the test's namespace. `known` replaces the page's placeholders.
 pub(super) fn follow_on_cluster(test: &Test, page: &str, known: impl Fn(&str) -> String) {
-    follow_with_setup(test, page, SETUP, known);
-}
-
-/// As [`follow_on_cluster`], after other commands than the usual setup.
-pub(super) fn follow_with_setup(test: &Test, page: &str, setup: &str, known: impl Fn(&str) -> String) {
-    let root = synod_e2e::root();
-    let (kubectl, helm) = (test.cluster.kubectl(), test.cluster.helm());
-    let folder_of = |program: &std::ffi::OsStr| Path::new(program).parent().unwrap().display().to_string();
-    let path = [
-        folder_of(kubectl.get_program()),
-        folder_of(helm.get_program()),
-        root.join("target/debug").display().to_string(),
-        std::env::var("PATH").unwrap(),
-    ];
-    let config = test.local().kubeconfig().display().to_string();
-    let environment =
-        [("PATH", path.join(":")), ("KUBECONFIG", config), ("NAMESPACE", test.namespace.clone())];
-    let folder = root.join("target/e2e/guides").join(page);
-    let _ = fs::remove_dir_all(&folder);
-    fs::create_dir_all(&folder).unwrap();
-    let mut shell = Shell::start(&root, &folder, &environment);
-    let (output, code) = shell.run(&folder, setup, true);
-    assert_eq!(code, "0", "{output}");
-    follow(&root, page, On::Cluster, &folder, &mut shell, known);
+    let mut reader = Reader::start(test, page, SETUP);
+    follow(&synod_e2e::root(), page, On::Cluster, &reader.folder, &mut reader.shell, known);
     // Including the files for Prometheus.
-    for file in fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()) {
+    for file in fs::read_dir(&reader.folder).unwrap().map(|file| file.unwrap().path()) {
         if file.extension().is_some_and(|ending| ending == "yaml") {
             let text = fs::read_to_string(&file).unwrap();
             for document in serde_yaml::Deserializer::from_str(&text) {
@@ -134,5 +112,52 @@ pub(super) fn follow_with_setup(test: &Test, page: &str, setup: &str, known: imp
                 assert!(value.is_ok(), "{}: {value:?}", file.display());
             }
         }
+    }
+}
+
+/// The shell and the folder of someone who follows a page.
+pub(super) struct Reader {
+    page: String,
+    pub(super) folder: PathBuf,
+    shell: Shell,
+}
+
+impl Reader {
+    /// Starts a shell with access to the test's cluster, and runs `setup` in it.
+    pub(super) fn start(test: &Test, page: &str, setup: &str) -> Reader {
+        let root = synod_e2e::root();
+        let (kubectl, helm) = (test.cluster.kubectl(), test.cluster.helm());
+        let folder_of =
+            |program: &std::ffi::OsStr| Path::new(program).parent().unwrap().display().to_string();
+        let path = [
+            folder_of(kubectl.get_program()),
+            folder_of(helm.get_program()),
+            root.join("target/debug").display().to_string(),
+            std::env::var("PATH").unwrap(),
+        ];
+        let config = test.local().kubeconfig().display().to_string();
+        let environment =
+            [("PATH", path.join(":")), ("KUBECONFIG", config), ("NAMESPACE", test.namespace.clone())];
+        let folder = root.join("target/e2e/guides").join(page);
+        let _ = fs::remove_dir_all(&folder);
+        fs::create_dir_all(&folder).unwrap();
+        let mut shell = Shell::start(&root, &folder, &environment);
+        let (output, code) = shell.run(&folder, setup, true);
+        assert_eq!(code, "0", "{output}");
+        Reader { page: page.to_owned(), folder, shell }
+    }
+
+    /// Runs the commands between a heading and the next one.
+    pub(super) fn follow_section(&mut self, heading: &str, known: impl Fn(&str) -> String) {
+        let root = synod_e2e::root();
+        let text = fs::read_to_string(root.join(&self.page)).unwrap();
+        let headings = (1..).zip(text.lines()).filter(|(_, line)| line.starts_with("##"));
+        let mut from_here = headings.skip_while(|(_, line)| line.trim_start_matches(['#', ' ']) != heading);
+        let (first, _) = from_here.next().unwrap_or_else(|| panic!("{} lacks {heading}", self.page));
+        let end = from_here.next().map_or(usize::MAX, |(number, _)| number);
+        let mut section = blocks(&text);
+        section.retain(|block| (first..end).contains(&block.line));
+        assert!(!section.is_empty(), "{heading} has no commands");
+        follow_blocks(&root, (&self.page, section), On::Cluster, &self.folder, &mut self.shell, known);
     }
 }

@@ -170,6 +170,13 @@ impl Load {
         self.verify(test, pods).assert_no_failures();
     }
 
+    /// # Panics
+    /// If a request has failed by now.
+    pub fn assert_no_failures_so_far(&self) {
+        let outcomes = self.outcome_log.outcomes();
+        assert_eq!((outcomes.rejected, outcomes.unknown.len()), (0, 0), "rejected and unknown appends");
+    }
+
     /// Ends the writers, whose pods are gone permanently. The outcomes of their last appends stay unknown.
     pub fn abandon_writers(&mut self) {
         self.writers.drain(..).for_each(Writer::abandon);

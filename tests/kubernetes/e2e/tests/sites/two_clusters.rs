@@ -5,23 +5,8 @@ use synod_e2e::Test;
 use synod_e2e::load::{Load, now_ms};
 
 use super::gateway::{Gateway, domain};
-use super::{wait_true, writer};
-use crate::guides::{SITES, follow_with_setup};
+use super::{start_reader, wait_true, writer};
 use crate::second_cluster::SecondCluster;
-
-/// Gives the reader the contexts `east` and `west`.
-const SETUP: &str = r#"
-for site in east:"$KUBECONFIG" west:WEST_CONFIG; do
-  kubectl config view --kubeconfig "${site#*:}" --flatten --minify -o json | python3 -c '
-import json, sys
-config, (_, name, namespace) = json.load(sys.stdin), sys.argv
-for kind in "clusters", "users", "contexts":
-    config[kind][0]["name"] = name
-config["contexts"][0]["context"] = {"cluster": name, "user": name, "namespace": namespace}
-json.dump(config | {"current-context": name}, sys.stdout)' "${site%%:*}" "$NAMESPACE" > "${site%%:*}.json"
-done
-export KUBECONFIG="$PWD/east.json:$PWD/west.json"
-"#;
 
 /// A writer, and a worker for which every entry is a job.
 fn template(test: &Test) -> Value {
@@ -91,10 +76,11 @@ fn exclusive_log_moves_to_another_cluster_as_the_guide_says() {
             .replace("west.example.com", &domain(&east, "orders-west"))
             .replace(storage, &format!("{storage}\n  template: {template}\n  queues: {queues}"))
     };
-    let setup = SETUP.replace("WEST_CONFIG", &second.0.kubeconfig().display().to_string());
+    let mut reader = start_reader(&east, &[("east", &east), ("west", &west)]);
     let [before, after] = std::thread::scope(|scope| {
         let tokens = scope.spawn(|| tokens_around_the_move(&west));
-        follow_with_setup(&east, SITES, &setup, known);
+        reader.follow_section("Add a site", known);
+        reader.follow_section("Move the log", known);
         tokens.join().unwrap()
     });
     west.wait_log("orders-west", 3);
