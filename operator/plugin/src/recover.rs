@@ -249,7 +249,7 @@ fn survivors(name: &str, log: &str, responses: &[Response]) -> Result<Vec<String
 
 /// Ids of the members at other sites that the operator reaches. This command has no access to their pods.
 fn remote_survivors(status: &PaxosClusterStatus) -> Vec<String> {
-    let reached = status.remote_members.iter().filter(|member| member.healthy);
+    let reached = status.remote_members.iter().filter(|member| member.incarnation.is_some());
     reached.filter_map(|member| member.member_id.clone()).collect()
 }
 
@@ -335,8 +335,8 @@ mod tests {
 
     #[test]
     fn reachable_members_of_other_sites_survive() {
-        let member = |id, healthy| json!({ "pod": "west-0", "memberId": id, "role": "Voter", "leader": false, "healthy": healthy });
-        let status = json!({ "remoteMembers": [member("b1", true), member("b2", false)] });
+        let member = |id, starts: Option<u32>| json!({ "pod": "west-0", "memberId": id, "incarnation": starts, "healthy": false });
+        let status = json!({ "remoteMembers": [member("b1", Some(2)), member("b2", None)] });
         assert_eq!(remote_survivors(&serde_json::from_value(status).unwrap()), ["b1"]);
     }
 

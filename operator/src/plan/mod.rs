@@ -76,6 +76,7 @@ use crate::validate::Desired;
 
 pub use blocker::{Blocker, BlockerKind};
 pub(crate) use cause::Cause;
+pub(crate) use quorum::recovered_elsewhere;
 pub(crate) use repair::partitioned_pods;
 pub use restore::RESTORE_ORDINAL;
 pub use scale_down::redundancy_warning;

@@ -8,6 +8,14 @@ use crate::model::report::{MemberState, Report};
 use super::view::{View, majority, unreachable_reason};
 use super::{Blocker, BlockerKind};
 
+/// What to do if a pod at another site has another log. A second recovery would leave two logs that both take appends.
+pub(crate) fn recovered_elsewhere(pod: &str) -> String {
+    format!(
+        "{pod} has another log: if this log was recovered there, delete this site with its volumes and add it again, and otherwise \
+         stop that pod before a recovery"
+    )
+}
+
 impl View<'_> {
     /// Why the membership cannot be changed now: too few voters respond, or there is no leader.
     pub fn quorum_blocker(&self) -> Option<Blocker> {
@@ -87,6 +95,12 @@ impl View<'_> {
         reasons.extend(self.unreachable_sites(|_| true));
         if !reasons.is_empty() {
             why += &format!(" ({})", reasons.join("; "));
+        }
+        let mut remote = self.observed.all_reports().filter(|(pod, _)| pod.own().is_none());
+        if let Some((pod, _)) =
+            remote.find(|(_, report)| report.cluster.is_some_and(|id| Some(id) != self.cluster))
+        {
+            why += &format!("; {}", recovered_elsewhere(&self.desired.pod_name(pod)));
         }
         Blocker::new(BlockerKind::QuorumLost, why)
     }

@@ -42,14 +42,15 @@ pub(super) fn decide(view: &View<'_>) -> Decision {
     }
     let (blocked, restartable): (Vec<_>, Vec<_>) =
         outdated.into_iter().partition(|(_, pod)| would_lose_its_node(pod));
-    // A bad template may keep the operator from a voter that the leader reports as healthy, so that pod restarts first. It
-    // may also be hung, so no other pod may restart.
-    let unreachable_voter =
-        restartable.iter().find(|(ordinal, _)| is_healthy_but_unreachable(view, *ordinal));
-    if let Some(waiting) = wait_for_other_pods(view, unreachable_voter.map(|(ordinal, _)| *ordinal)) {
+    // A bad template may keep the operator from a voter that the leader reports as healthy, or keep a voter from catching up, so
+    // that pod restarts first. It may also be hung, so no other pod may restart.
+    let impaired_voter = restartable.iter().find(|(ordinal, pod)| {
+        is_healthy_but_unreachable(view, *ordinal) || lags_with_abandoned_revision(view, *ordinal, pod)
+    });
+    if let Some(waiting) = wait_for_other_pods(view, impaired_voter.map(|(ordinal, _)| *ordinal)) {
         return waiting;
     }
-    if let Some((ordinal, pod)) = unreachable_voter {
+    if let Some((ordinal, pod)) = impaired_voter {
         return restart(view, *ordinal, pod);
     }
     // Pods that are not ready come first, even the leader's: the budget counts such a pod as down, and would
@@ -211,11 +212,20 @@ fn is_healthy_but_unreachable(view: &View<'_>, ordinal: u32) -> bool {
     !view.observed.reports.contains_key(&ordinal) && !members.is_empty() && members.iter().all(works)
 }
 
+/// Whether an outdated pod has a revision that never proved to work, and a voter that is active but not caught up.
+fn lags_with_abandoned_revision(view: &View<'_>, ordinal: u32, pod: &ObservedPod) -> bool {
+    let is_last_good = view.observed.set.as_ref().is_none_or(|set| set.current_revision == pod.revision);
+    let lags = |member| view.is_voter(member) && view.is_participating(member) && !view.is_caught_up(member);
+    !is_last_good
+        && view.is_outdated(ordinal) == Some(true)
+        && view.observed.reports.get(&ordinal).is_some_and(|report| lags(report.member))
+}
+
 /// Before the next pod is restarted, every voter must participate and be caught up, and every pod with the
 /// new revision must have been ready for a while, so that a bad revision stops at its first pod. Members
 /// without a vote do not delay this, and a pod that no node can run says nothing about its revision.
 /// docs: design/operator-rules.md, rule 9.
-fn wait_for_other_pods(view: &View<'_>, unreachable_voter: Option<u32>) -> Option<Decision> {
+fn wait_for_other_pods(view: &View<'_>, impaired_voter: Option<u32>) -> Option<Decision> {
     inject!(RestartIgnoresQuorum, return None);
     let kind = OperationType::Roll;
     let wait = |blocker, why: String, ordinal| Some(Decision::wait(blocker, why, kind, ordinal));
@@ -229,7 +239,7 @@ fn wait_for_other_pods(view: &View<'_>, unreachable_voter: Option<u32>) -> Optio
             continue;
         };
         match view.observed.reports.get(&ordinal) {
-            None if unreachable_voter == Some(ordinal) => {}
+            _ if impaired_voter == Some(ordinal) => {}
             None if votes => {
                 return wait(BlockerKind::MembersNotReady, unreachable_reason(view, ordinal), ordinal);
             }

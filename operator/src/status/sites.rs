@@ -2,7 +2,7 @@
 
 use super::condition_value::{ConditionValue, condition_value};
 use crate::crd::{Backup, MemberRole, MemberStatus, PaxosClusterStatus, Reason, SiteRecord, describe_sites};
-use crate::model::report::ConfigMember;
+use crate::model::report::{ConfigMember, MemberState};
 use crate::model::settings::{RetentionSettings, Settings};
 use crate::plan::{Standing, View, majority};
 use crate::validate::Part;
@@ -21,8 +21,15 @@ pub(super) fn update(status: &mut PaxosClusterStatus, view: &View<'_>) {
 }
 
 fn remote_member(view: &View<'_>, member: &ConfigMember) -> MemberStatus {
+    // Without a quorum a survivor may not be healthy, so this field is what shows it to `kubectl synod admin recover`.
+    let mut reports = view.observed.all_reports().map(|(_, report)| report);
+    let survivor = reports.find(|report| {
+        report.member == member.member
+            && matches!(report.state, MemberState::Active | MemberState::Recovering)
+    });
     MemberStatus {
         pod: member.name.clone(),
+        incarnation: survivor.and_then(|report| i64::try_from(report.incarnation).ok()),
         member_id: Some(member.member.to_string()),
         role: if member.voter { MemberRole::Voter } else { MemberRole::Learner },
         leader: view.leader.is_some_and(|(_, leader)| leader.member == member.member),
@@ -90,10 +97,9 @@ fn own_backup_problem(view: &View<'_>) -> Option<String> {
     let (ordinal, problem) =
         reports.find_map(|(ordinal, report)| Some((ordinal, report.backup.as_ref()?.problem.as_ref()?)))?;
     let pod = view.desired.name.pod(*ordinal);
-    Some(format!(
-        "{pod} cannot use the archive: {}; each site needs its own Secrets",
-        problem.describe("spec.backup")
-    ))
+    let is_about_secrets = ["credentials", "encryption"].iter().any(|field| problem.field.starts_with(field));
+    let advice = if is_about_secrets { "; each site needs its own Secrets" } else { "" };
+    Some(format!("{pod} cannot use the archive: {}{advice}", problem.describe("spec.backup")))
 }
 
 /// Whether this site is listed, agrees with the log, and reaches the other sites. `ready` is the condition `Ready`.

@@ -245,6 +245,10 @@ fn check_survivors(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> 
             None => reject(quorum_message),
         };
     }
+    let mut remote = cluster.reports.iter().filter(|(pod, _)| site_of_pod(pod) != spec.cluster_ref.name);
+    if let Some((pod, _)) = remote.find(|(_, report)| report.cluster.is_some_and(|other| other != id)) {
+        return reject(crate::plan::recovered_elsewhere(pod));
+    }
     if let Some(pod) = cluster.sidecar_ready.first() {
         return reject(format!(
             "the operator cannot reach {pod} ({}), but its kubelet reports its member as ready: the log may still be \

@@ -98,7 +98,9 @@ fn next_record(
         vec![Site { name: name.clone(), voters: replicas.max(1), domain }]
     };
     let wanted = layout.wanted.clone().unwrap_or_else(alone);
-    let is_list_permitted = permit_list(gate, &stored.list, &wanted);
+    let members = leader.config.iter().flat_map(|config| &config.members);
+    let has_members = |site: &Site| members.clone().any(|member| site_of_pod(&member.name) == site.name);
+    let is_list_permitted = permit_list(gate, &stored.list, &wanted, has_members);
     let is_backup_permitted =
         permit_backup(gate, stored.backup.as_ref(), layout.wanted_backup.as_ref(), name);
     let mut next = stored.clone();
@@ -109,8 +111,6 @@ fn next_record(
         next.backup.clone_from(&layout.wanted_backup);
     }
     // The addresses of a dropped site are needed until its last member has left.
-    let members = leader.config.iter().flat_map(|config| &config.members);
-    let has_members = |site: &Site| members.clone().any(|member| site_of_pod(&member.name) == site.name);
     let dropped = stored.all().filter(|site| next.listed(&site.name).is_none() && has_members(site));
     next.dropped = dropped.cloned().collect();
     let is_ordinary =
@@ -118,11 +118,20 @@ fn next_record(
     (!is_ordinary).then_some(next)
 }
 
-fn permit_list(gate: &mut Gate<'_>, stored: &[Site], wanted: &[Site]) -> bool {
+/// Dropping a site without members, as after a recovery, removes nothing, and so needs no confirmation.
+fn permit_list(
+    gate: &mut Gate<'_>,
+    stored: &[Site],
+    wanted: &[Site],
+    has_members: impl Fn(&Site) -> bool,
+) -> bool {
     inject!(SiteDroppedUnconfirmed, return true);
     let is_wanted = |site: &&Site| wanted.iter().any(|other| other.name == site.name);
-    let dropped: Vec<&str> =
-        stored.iter().filter(|site| !is_wanted(site)).map(|site| site.name.as_str()).collect();
+    let dropped: Vec<&str> = stored
+        .iter()
+        .filter(|site| !is_wanted(site) && has_members(site))
+        .map(|site| site.name.as_str())
+        .collect();
     let (from, to) = (describe_sites(stored), describe_sites(wanted));
     let values = format!("from {from} to {to}");
     let message = if !dropped.is_empty() {

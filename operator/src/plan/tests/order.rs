@@ -146,3 +146,21 @@ fn settings_wait_for_a_leader_that_reports_them() {
     f.make_unreachable(1);
     assert_eq!(f.next_plan().blocker.map(|g| g.kind), Some(BlockerKind::QuorumLost));
 }
+
+/// For example, the template's disk reserve keeps the member from storing entries.
+#[test]
+fn voter_that_lags_with_an_abandoned_revision_restarts_first() {
+    let mut f = Fixture::formed(3);
+    f.set_leader(0);
+    f.observed.set.as_mut().unwrap().current_revision = "r1".into();
+    f.make_lagging(1);
+    f.new_revision("r3");
+    assert_eq!(f.blocker(), Some(BlockerKind::MembersNotReady), "its revision has worked");
+
+    f.pod(1).revision = "r2".into();
+    f.observed.set.as_mut().unwrap().has_fallback = false;
+    let plan = f.next_plan();
+    assert!(matches!(plan.step, Some(Step::Evict { ordinal: 1, .. })), "{plan:?}");
+    f.make_lagging(2);
+    assert_eq!(f.next_plan().step, None, "the other voters are no quorum");
+}

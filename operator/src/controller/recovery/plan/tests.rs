@@ -205,6 +205,10 @@ fn rejections_say_what_to_do() {
     let mut quorum = input();
     cluster(&mut quorum).reports.insert("demo-1".into(), member(2, 9));
     assert_rejected(&quorum, "2 of 3 voters are reachable");
+
+    let mut recovered = input();
+    cluster(&mut recovered).reports.insert("west-0".into(), Report { cluster: Some(NEW), ..member(7, 9) });
+    assert_rejected(&recovered, "west-0 has another log");
 }
 
 #[test]

@@ -76,10 +76,11 @@ impl Sites {
         if let Some(old) = self.checker.record().cloned() {
             let stays =
                 |site: &str| new.as_ref().map_or(site == old.primary, |new| new.listed(site).is_some());
-            if let Some(dropped) = old.list.iter().find(|site| !stays(&site.name))
+            if let Some(dropped) =
+                old.list.iter().find(|site| !stays(&site.name) && self.members_at(&site.name) != (0, 0))
                 && !self.checker.confirmations.contains("sites-")
             {
-                self.fail("a site is dropped only with a confirmation", dropped.name.clone());
+                self.fail("a site with members is dropped only with a confirmation", dropped.name.clone());
             }
             if let Some(new) = new.as_ref().filter(|new| new.primary_uid != old.primary_uid) {
                 match self.checker.promotions.iter().position(|site| *site == new.primary) {

@@ -83,7 +83,7 @@ fn learner_votes_only_when_it_reaches_every_voter_and_the_archive() {
     s.world.members.backups.cut_sites.insert("north".into());
     run(&mut s, 100);
     assert_condition(&s, "north", "Ready", "Growing", "the store does not respond");
-    assert_condition(&s, "north", "SiteReady", "BackupFailing", "each site needs its own Secrets");
+    assert_condition(&s, "north", "SiteReady", "BackupFailing", "cannot use the archive");
     assert_condition(&s, "demo", "SiteRedundant", "VotersShareSite", "would stop the log");
     s.world.members.backups.cut_sites.clear();
     settle(&mut s, THREE);

@@ -90,15 +90,21 @@ fn recovery_uses_the_survivors_of_all_sites_and_leaves_one() {
     s.destroy("demo");
     run(&mut s, 100);
     assert_condition(&s, "west", "Available", "QuorumLost", "");
+    let remote = s.cluster("west")["status"]["remoteMembers"].as_array().unwrap().clone();
+    let reached = remote.iter().filter(|member| !member["incarnation"].is_null());
+    assert_eq!(Vec::from_iter(reached.map(|member| member["pod"].as_str().unwrap())), ["north-0", "north-1"]);
     let status = s.recover("west", &["west-0", "west-1", "north-0", "north-1"]);
     let lost = status["report"]["mustBeDestroyed"].as_array().unwrap().len();
     assert_eq!((&status["phase"], lost), (&json!("Recovered"), 2), "{status}");
     wait(&mut s, |s| s.record().is_some_and(|record| record.primary == "west"));
     assert_eq!(s.members_at("north"), (0, 0));
+    run(&mut s, 100);
+    assert_condition(&s, "north", "Available", "QuorumLost", "west-0 has another log");
 
     s.destroy("north");
     s.set_list("west", WITHOUT_DEMO);
-    confirm(&mut s, "west");
+    // The dropped site has no member, so nobody is asked.
+    wait(&mut s, |s| s.record().is_some_and(|record| record.listed("demo").is_none()));
     s.create("north", WITHOUT_DEMO, &json!({}));
     settle(&mut s, WITHOUT_DEMO);
 }
