@@ -92,3 +92,20 @@ async fn full_disks_do_not_keep_a_voter_from_stopping() {
     let follower = (cluster.leader().await + 1) % 3;
     assert_permitted(start_hook(&cluster, follower)).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn voter_that_is_behind_with_a_full_disk_does_not_wait() {
+    let mut cluster = Cluster::start_formed(3).await;
+    let leader = cluster.leader().await;
+    let full = (leader + 1) % 3;
+    cluster.members[full].kill();
+    cluster.members[full].extra = vec![format!("--disk-reserve={}", u64::MAX)];
+    cluster.members[full].start();
+    append_numbers(&cluster.members[leader].client(), 10).await;
+    until("the member is behind", || async {
+        if cluster.members[full].status().await.behind { Ok(()) } else { Err("it is not") }
+    })
+    .await;
+    assert_permitted(start_hook(&cluster, full)).await;
+}

@@ -133,6 +133,10 @@ impl StopPermit {
 
     /// Takes or renews the lock. If the log rejects locks, as with full disks, the check of the voters decides alone.
     async fn lock(&self) -> Result<(), String> {
+        // This member could take no lock until it has space, which may need the restart.
+        if self.shared.handle().summary().is_behind_with_full_disk() {
+            return Ok(());
+        }
         let context =
             RequestContext::new(&Extensions::new(), Some(self.shared.handle().extend(LOCK_TIMEOUT)));
         let request = AcquireLockRequest {
