@@ -47,3 +47,35 @@ next_job() {
   prints "\"text\":\"$2\"" echo "$job"
   prints '"lost":\[\]' http POST "queues/$1/ack?receipts=$(field receipt <<< "$job")"
 }
+
+# replicate PATTERN: runs a replica of the machine `counter` until an instruction matches, and prints its number of commands.
+replicate() {
+  local replica=$((RANDOM + 1)) count=0 applied=0 instruction id
+  local follow="machines/follow?name=counter&release=1&types=count&applied=0&replica=$replica&checkpoint_every=2"
+  exec 3< <(exec curl --silent --no-buffer --max-time 120 --unix-socket "$SYNOD_SOCKET" "http://synod/v1/$follow")
+  local stream=$!
+  while read -r instruction <&3; do
+    case "$instruction" in
+      *'"restore":'*)
+        applied="$(field index <<< "$instruction")"
+        count="$(http GET "checkpoints/$applied?name=counter")"
+        ;;
+      *'"entries":'*)
+        count=$((count + $(field index <<< "$instruction" | wc -l)))
+        applied="$(field through <<< "$instruction")"
+        ;;
+      *'"save":'*) http PUT "checkpoints/$applied?name=counter&ticket=$(field ticket <<< "$instruction")" -d "$count" > /dev/null ;;
+    esac
+    if [[ "$instruction" =~ ^data:.*\"id\":([1-9][0-9]*) ]]; then
+      id="${BASH_REMATCH[1]}"
+      http POST "machines/report?name=counter&replica=$replica&id=$id" > /dev/null
+    fi
+    if [[ "$instruction" =~ $1 ]]; then
+      kill "$stream"
+      echo "$count"
+      return
+    fi
+  done
+  echo "no instruction has matched $1" >&2
+  return 1
+}
