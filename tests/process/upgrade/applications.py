@@ -189,7 +189,8 @@ class Applications:
 
     def violations(self, log):
         """How often each promise is broken, by one member's log."""
-        payloads = {entry.index: entry.payload.decode() for entry in log}
+        # The results of the jobs of `sdks.py` repeat their payloads.
+        payloads = {entry.index: entry.payload.decode() for entry in log if "done:task" not in entry.tags}
         copies = Counter(payloads.values())
         orders = [entry.index for entry in log if entry.type == "order"]
         guarded = [int(entry.payload.split()[0]) for entry in log if entry.type == "guarded"]

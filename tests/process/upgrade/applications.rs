@@ -1,5 +1,6 @@
-//! The applications of `applications.py`, and a backup, run while the last release is upgraded, rolled back and upgraded again.
+//! The applications of `applications.py` and `sdks.py`, and a backup, run while the last release is upgraded, rolled back and upgraded again.
 
+use super::sdks::Sdks;
 use super::{
     BASELINE, NEW_LEVEL, OLD_LEVEL, assert_all_active, file, level, raise_level, run, select_version,
     start_baseline,
@@ -104,8 +105,14 @@ fn volume(member: &Member) -> DurableState {
     volume.state(SlotRecords::All).unwrap()
 }
 
+fn sockets(cluster: &Cluster) -> Vec<PathBuf> {
+    cluster.members.iter().map(|member| member.socket.clone()).collect()
+}
+
 struct Upgrade {
     applications: Applications,
+    /// `None` once they have finished.
+    sdks: Option<Sdks>,
     cluster: Cluster,
     /// Whether members are killed, and not stopped.
     has_kills: bool,
@@ -120,7 +127,9 @@ impl Upgrade {
         .await;
         let mut applications = Applications::start(&cluster, has_kills);
         applications.advance().await;
-        Upgrade { applications, cluster, has_kills, restarts: 0 }
+        let mut sdks = Sdks::start(&file("../../.."), &sockets(&cluster), has_kills);
+        sdks.advance();
+        Upgrade { applications, sdks: Some(sdks), cluster, has_kills, restarts: 0 }
     }
 
     /// Restarts a member, with the version that reads up to `level` if one is given.
@@ -138,6 +147,7 @@ impl Upgrade {
         member.ready().await;
         self.restarts += 1;
         self.applications.advance().await;
+        self.sdks.iter_mut().for_each(Sdks::advance);
         assert_all_active(&mut self.cluster).await;
     }
 
@@ -191,6 +201,15 @@ impl Upgrade {
             if agreed.count() == 2 { Ok(()) } else { Err(listed.to_string()) }
         })
         .await;
+    }
+
+    /// Upgrades the SDKs of `sdks.py`, and stops those applications.
+    async fn upgrade_sdks(&mut self) {
+        self.sdks.as_mut().unwrap().upgrade(&sockets(&self.cluster));
+        self.disturb().await;
+        let listed = self.machines();
+        assert_eq!(listed["machines"].as_array().unwrap().len(), 5, "the new SDKs register theirs: {listed}");
+        println!("four SDKs: {}", self.sdks.take().unwrap().finish());
     }
 
     /// Runs `synod admin` of the version that reads up to `level`, beside the archive.
@@ -271,6 +290,7 @@ async fn upgrade_roll_back_and_upgrade(has_kills: bool) {
     upgrade.disturb().await;
     upgrade.wait_until_counters_agree().await;
     upgrade.disturb().await;
+    upgrade.upgrade_sdks().await;
     // The member must have applied the new level before it is stopped.
     upgrade.cluster.members[1].client().tail(Consistency::Linearizable).await.unwrap();
     upgrade.assert_rollback_is_rejected().await;

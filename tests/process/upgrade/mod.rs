@@ -8,6 +8,7 @@ mod applications;
 mod encodings;
 mod migration;
 mod recordings;
+mod sdks;
 
 use crate::common::{Cluster, Member, stderr, until};
 use crate::torture::load::{Load, Report};

@@ -1,8 +1,12 @@
 //! The last release is upgraded to this build with Helm, rolled back and upgraded again (docs: design/compatibility.md, "Upgrade
 //! tests"). The journal in the members' pods, and the applications in a pod of their own, keep the SDKs of the last release.
+//! The applications of `sdks.py` run on this machine, behind a proxy in a pod, and get the new SDKs at the end.
+
+#[path = "../../../process/upgrade/sdks.rs"]
+mod sdks;
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
@@ -14,6 +18,7 @@ use synod_e2e::s3::{S3Server, secrets};
 use synod_e2e::synod::PODS;
 use synod_e2e::{OrPanic, Test, root};
 
+use self::sdks::Sdks;
 use super::upgrades::{raise_format_level, wait_rolled};
 
 /// The pod and the container of `tests/process/upgrade/applications.py`.
@@ -49,13 +54,26 @@ fn start_applications(test: &Test, proxy: &str) {
         ..ImageSpec::default()
     };
     let image = test.cluster.load_image(&spec.write(&root().join("target/images")).or_panic()).or_panic();
+    start_pod(test, &json!({ "name": APPLICATIONS, "image": image }), proxy);
+}
+
+/// Starts a pod with the name of its container, and with a proxy from this image.
+fn start_pod(test: &Test, container: &Value, proxy: &str) {
     let pod = json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": { "name": APPLICATIONS, "labels": { "synod.dev/log": "log" } },
-        "spec": { "restartPolicy": "Never", "containers": [{ "name": APPLICATIONS, "image": image }] },
+        "apiVersion": "v1", "kind": "Pod", "metadata": { "name": container["name"], "labels": { "synod.dev/log": "log" } },
+        "spec": { "restartPolicy": "Never", "containers": [container] },
     });
-    let file = files.path().join("pod.json");
+    let file = tempfile::NamedTempFile::new().or_panic();
     std::fs::write(&file, pod.to_string()).or_panic();
-    test.apply(&test.plugin(&["inject", "--image", proxy, "-f", &file.to_string_lossy()]));
+    test.apply(&test.plugin(&["inject", "--image", proxy, "-f", &file.path().to_string_lossy()]));
+}
+
+/// Starts a pod that only serves a proxy, and returns the path of its socket on this machine.
+fn start_proxy(test: &Test, name: &str, proxy: &str) -> PathBuf {
+    start_pod(test, &json!({ "name": name, "image": test.image("journal"), "args": ["run"] }), proxy);
+    test.kubectl(&["wait", "--for=condition=Ready", "pod", name, "--timeout=3m"]);
+    let pid = test.local().container(&test.namespace, name, name).or_panic().pid;
+    format!("/proc/{pid}/root/run/synod/synod.sock").into()
 }
 
 /// The chart's installation, with the log `log`, and the images of the last release that it keeps using.
@@ -181,9 +199,11 @@ fn exclusive_last_release_is_upgraded_and_rolled_back_under_load() {
     let installation = Installation::of_last_release();
     let test = &installation.test;
     let load = Load::start(test, &PODS[..2]);
-    let advance = || {
+    let mut sdks = Sdks::start(&root(), &[start_proxy(test, "old", &installation.old_sidecar)], false);
+    let mut advance = || {
         load.wait_for_progress(test);
         installation.advance();
+        sdks.advance();
     };
     advance();
 
@@ -199,8 +219,15 @@ fn exclusive_last_release_is_upgraded_and_rolled_back_under_load() {
     advance();
     raise_format_level(test);
     advance();
+    sdks.upgrade(&[start_proxy(test, "new", &test.image("synod-sidecar"))]);
+    let counts = sdks.finish();
+    println!("four SDKs: {counts}");
     // The next step stops a member's pod for long, and with it the writer that may run there.
-    load.finish(test, &PODS);
+    load.wait_for_progress(test);
+    let mut result = load.verify(test, &PODS);
+    // In each pod's log, the result of each job repeats its payload.
+    result.duplicated -= PODS.len() * usize::try_from(counts["jobs"].as_u64().unwrap()).unwrap();
+    result.assert_no_failures();
 
     installation.assert_rollback_is_rejected();
     installation.advance();
