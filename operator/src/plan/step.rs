@@ -400,9 +400,7 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
         }
         Step::ConfirmBootstrap => "the bootstrap members have elected a leader".into(),
         Step::SyncMetadata { labels, identities, budget } => describe_metadata(labels, identities, *budget),
-        Step::SetFallback { enabled: true } => {
-            "keeps the last good revision for pods that are recreated".into()
-        }
+        Step::SetFallback { enabled: true } => "keeps lost pods at the last good revision".into(),
         Step::SetFallback { enabled: false } => "lets the next pod start with the newest revision".into(),
         Step::Join { ordinal, .. } => format!("has {} join the log", pod(ordinal)),
         Step::AddLearner(c) => format!("adds {} as a learner (member {})", pod(&c.ordinal), c.member),
