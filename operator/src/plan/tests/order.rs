@@ -1,9 +1,13 @@
 //! Which step comes first.
 
-use super::fixture::Fixture;
+use serde_json::json;
+
+use super::fixture::{Fixture, desired};
+use crate::crd::OperationType;
 use crate::model::observation::{FailureKind, Obstacle, ObstacleKind, Transfer};
 use crate::model::report::MemberState;
-use crate::plan::{BlockerKind, Step};
+use crate::plan::sites::permit_for;
+use crate::plan::{BlockerKind, Step, View};
 
 #[test]
 fn leader_transfers_leadership_before_its_removal() {
@@ -163,4 +167,23 @@ fn voter_that_lags_with_an_abandoned_revision_restarts_first() {
     assert!(matches!(plan.step, Some(Step::Evict { ordinal: 1, .. })), "{plan:?}");
     f.make_lagging(2);
     assert_eq!(f.next_plan().step, None, "the other voters are no quorum");
+}
+
+/// Otherwise two sites that each want to restart the leader could pass leadership back and forth.
+#[test]
+fn handover_for_a_restart_needs_the_permit() {
+    let mut f = Fixture::formed(3);
+    f.set_leader(0);
+    f.new_revision("r2");
+    for ordinal in [1, 2] {
+        f.pod(ordinal).revision = "r2".into();
+    }
+    let step = f.next_plan().step.unwrap();
+    assert!(matches!(step, Step::TransferLeader { .. }), "{step:?}");
+    let list = [("demo", 3), ("west", 0)].map(|(name, voters)| json!({ "name": name, "voters": voters }));
+    let sites = json!({ "logId": f.observed.reports[&0].cluster.unwrap().to_string(), "list": list });
+    let desired = desired(3, |spec| spec.sites = serde_json::from_value(sites).unwrap());
+    let permit = |kind| permit_for(&View::new(&desired, &f.observed), &step, Some(kind));
+    assert!(permit(OperationType::Roll).is_some());
+    assert!(permit(OperationType::Configure).is_none(), "a requested transfer stops nothing");
 }
