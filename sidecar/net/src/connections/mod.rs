@@ -72,6 +72,15 @@ pub struct Limits {
     pub timeout: Duration,
 }
 
+impl Limits {
+    /// Largest number of connections that are open at once. That includes those that have lost their slots, because each keeps its
+    /// descriptor until its own task has closed it.
+    fn max_open(&self) -> usize {
+        let closing = self.waiting.div_ceil(4);
+        self.waiting + self.waiting_known + self.admitted + closing
+    }
+}
+
 /// The limits of each listener of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListenerLimits {
@@ -153,11 +162,6 @@ impl KnownPeers {
 mod tests {
     use super::*;
 
-    /// Largest number of connections that a listener holds open.
-    fn max_connections(limits: Limits) -> usize {
-        limits.waiting + limits.waiting_known + limits.admitted
-    }
-
     #[test]
     fn limits_fit_into_the_descriptors() {
         for (descriptors, remote) in
@@ -165,8 +169,8 @@ mod tests {
         {
             let ListenerLimits { peer, admin, admin_socket, socket, client, health } =
                 ListenerLimits::of(descriptors, remote);
-            let all: usize = [peer, admin, admin_socket, socket, health].map(max_connections).iter().sum();
-            let all = all + if remote { max_connections(client) } else { 0 };
+            let all: usize = [peer, admin, admin_socket, socket, health].iter().map(Limits::max_open).sum();
+            let all = all + if remote { client.max_open() } else { 0 };
             assert!(all <= descriptors, "{all} of {descriptors}");
             assert!(peer.reserved_for_known < peer.admitted && health.admitted == 0);
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 use synod_descriptors as descriptors;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Sleep;
 use tokio_rustls::server::TlsStream;
@@ -139,17 +139,20 @@ pub(super) struct TrackedStream<S> {
     slot: ConnectionSlot,
     /// `None` once the connection is admitted.
     waiting: Option<Waiting>,
+    /// Declared after `stream`, so that it is returned when the descriptor has been closed.
+    _descriptor: OwnedSemaphorePermit,
 }
 
 impl<S> TrackedStream<S> {
     fn new(
         stream: S,
+        descriptor: OwnedSemaphorePermit,
         slot: ConnectionSlot,
         evicted: oneshot::Receiver<()>,
         limits: &Limits,
     ) -> TrackedStream<S> {
         let timeout = Box::pin(tokio::time::sleep(limits.timeout));
-        TrackedStream { stream, slot, waiting: Some(Waiting { evicted, timeout }) }
+        TrackedStream { stream, slot, waiting: Some(Waiting { evicted, timeout }), _descriptor: descriptor }
     }
 
     /// Fails if the connection must be closed. Otherwise the task is woken when that changes.
@@ -358,6 +361,8 @@ impl<S> Connected for Connection<S> {
 pub struct Incoming<L: Accept> {
     listener: L,
     table: Arc<ConnectionTable>,
+    /// A permit for each connection that may be open.
+    descriptors: Arc<Semaphore>,
     tls: Option<Tls>,
     /// Whether clients authenticate with a token, and not with a certificate.
     is_client_port: bool,
@@ -374,6 +379,7 @@ impl<L: Accept> Incoming<L> {
         Incoming {
             listener,
             table,
+            descriptors: Arc::new(Semaphore::new(limits.max_open())),
             tls,
             is_client_port: false,
             known,
@@ -402,10 +408,10 @@ impl<L: Accept> Incoming<L> {
     pub async fn next(&mut self) -> Connection<L::Stream> {
         loop {
             tokio::select! {
-                accepted = self.listener.next() => match accepted {
-                    Ok(stream) => {
+                accepted = accept(&self.listener, &self.descriptors) => match accepted {
+                    Ok((stream, descriptor)) => {
                         self.failed = false;
-                        if let Some(connection) = self.begin(stream) {
+                        if let Some(connection) = self.begin(stream, descriptor) {
                             return connection;
                         }
                     }
@@ -421,11 +427,15 @@ impl<L: Accept> Incoming<L> {
     }
 
     /// Allocates a slot for a connection. Returns `None` while its handshake is in progress.
-    fn begin(&mut self, stream: L::Stream) -> Option<Connection<L::Stream>> {
+    fn begin(
+        &mut self,
+        stream: L::Stream,
+        descriptor: OwnedSemaphorePermit,
+    ) -> Option<Connection<L::Stream>> {
         let (remote, uid, source) = L::origin(&stream);
         let is_known = remote.is_some_and(|remote| self.known.has(remote.ip()));
         let (slot, evicted) = self.table.enter(source, is_known);
-        let tracked = TrackedStream::new(stream, slot, evicted, self.table.limits());
+        let tracked = TrackedStream::new(stream, descriptor, slot, evicted, self.table.limits());
         let rewriter = L::HAS_NO_HOST.then(AuthorityRewriter::new);
         let Some(tls) = self.tls.clone() else {
             return Some(Connection {
@@ -468,5 +478,42 @@ impl<L: Accept> Incoming<L> {
             let connection = incoming.next().await;
             Some((Ok(connection), incoming))
         })
+    }
+}
+
+/// Accepts a connection once there is a descriptor for it. A burst of connections evicts older ones faster than their tasks close
+/// them, so without this wait it would take the descriptors of the disk.
+async fn accept<L: Accept>(
+    listener: &L,
+    descriptors: &Arc<Semaphore>,
+) -> io::Result<(L::Stream, OwnedSemaphorePermit)> {
+    let descriptor = descriptors.clone().acquire_owned().await.map_err(io::Error::other)?;
+    Ok((listener.next().await?, descriptor))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connections::ListenerLimits;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn evicted_connections_count_until_they_are_closed() {
+        let limits = ListenerLimits::of(128, false).health;
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut clients = Vec::new();
+        for _ in 0..=limits.max_open() {
+            clients.push(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
+        }
+        let mut incoming = Incoming::new(listener, limits, None, KnownPeers::default());
+        let mut open = Vec::new();
+        for _ in 0..limits.max_open() {
+            open.push(incoming.next().await);
+        }
+        assert!(incoming.table().usage().evicted > 0);
+        assert!(incoming.next().now_or_never().is_none(), "the last client must wait in the kernel's queue");
+
+        open.remove(0);
+        incoming.next().await;
     }
 }
