@@ -432,6 +432,25 @@ async fn exit_codes_report_the_outcome() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_checkpoint_is_saved_from_a_pipe_unless_that_is_empty() {
+    let cluster = Cluster::start_formed(1).await;
+    let shell = |command: &str| {
+        let line = format!("{} {command}", env!("CARGO_BIN_EXE_synod"));
+        let mut shell = std::process::Command::new("bash");
+        shell.args(["-c", &line]).env("SYNOD_SOCKET", &cluster.members[0].socket).output().unwrap()
+    };
+    for (index, source) in [(1, "- <"), (2, "/dev/stdin <"), (3, "")] {
+        assert!(shell("append entry").status.success());
+        let empty = shell(&format!("checkpoint save {index} {source} <(false)"));
+        assert!(!empty.status.success() && stderr(&empty).contains("is empty: did the program"), "{empty:?}");
+        let saved = shell(&format!("checkpoint save {index} {source} <(echo state {index})"));
+        assert!(saved.status.success(), "{saved:?}");
+        assert_eq!(shell("checkpoint fetch -").stdout, format!("state {index}\n").as_bytes());
+    }
+}
+
 /// A file is appended whatever headers its lines get. If a line cannot be an entry, what is in the log is said.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -11,13 +11,14 @@ use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 use comfy_table::presets;
 use indicatif::{ProgressBar, ProgressStyle};
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use synod_client::{Checkpoints, Progress};
 use synod_proto::v1;
 use synod_proto::v1::checkpoints_client::CheckpointsClient;
 use tokio::fs::File;
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 
 /// How long to wait for the member to become active.
 const ACTIVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -62,7 +63,7 @@ pub(super) struct Save {
     /// Every entry up to this one is in the state.
     #[arg(value_name = "INDEX")]
     index: u64,
-    /// The file that holds the state; `-`: standard input, whose end counts as complete even if its writer failed.
+    /// The file that holds the state; `-`: standard input. The end of a pipe counts as complete even if its writer failed.
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
@@ -165,30 +166,51 @@ fn is_stdio(file: &Path) -> bool {
 
 async fn save(Save { common, index, file }: Save) -> anyhow::Result<()> {
     let saved = if is_stdio(&file) {
-        let spinner = ProgressBar::new_spinner();
-        show_spinner(&spinner, "sending standard input");
-        let checkpoints = common.checkpoints().await?;
-        let mut state = BufReader::new(tokio::io::stdin());
-        // A checkpoint releases the log for trimming, which cannot be undone.
-        if index > 0 && state.fill_buf().await?.is_empty() {
-            bail!(
-                "standard input is empty: did the program that writes it fail? To save an empty state, name /dev/null"
-            );
-        }
-        let saved = checkpoints.save_stream(index, state).await;
-        spinner.finish_and_clear();
-        saved
+        save_pipe(&common, index, tokio::io::stdin(), "standard input").await?
     } else {
         let state = File::open(&file).await.with_context(|| format!("cannot read {}", file.display()))?;
-        let bar = byte_progress_bar(state.metadata().await?.len())?;
-        let observed_bar = bar.clone();
-        let checkpoints =
-            common.checkpoints().await?.observe(move |progress| show_progress(&observed_bar, progress));
-        let saved = checkpoints.save(index, state).await;
-        bar.finish_and_clear();
-        saved
+        let metadata = state.metadata().await?;
+        if metadata.file_type().is_fifo() {
+            save_pipe(&common, index, state, &file.display().to_string()).await?
+        } else {
+            save_file(&common, index, state, metadata.len()).await?
+        }
     };
-    common.print_result(&saved.map_err(|error| common.socket.explain(error))?, "saved", false)
+    common.print_result(&saved, "saved", false)
+}
+
+async fn save_pipe(
+    common: &CommonOptions,
+    index: u64,
+    pipe: impl AsyncRead + Unpin,
+    name: &str,
+) -> anyhow::Result<synod_client::Checkpoint> {
+    let spinner = ProgressBar::new_spinner();
+    show_spinner(&spinner, "sending the state");
+    let checkpoints = common.checkpoints().await?;
+    let mut state = BufReader::new(pipe);
+    // A checkpoint releases the log for trimming, which cannot be undone.
+    if index > 0 && state.fill_buf().await?.is_empty() {
+        bail!("{name} is empty: did the program that writes it fail? To save an empty state, name /dev/null");
+    }
+    let saved = checkpoints.save_stream(index, state).await;
+    spinner.finish_and_clear();
+    saved.map_err(|error| common.socket.explain(error))
+}
+
+async fn save_file(
+    common: &CommonOptions,
+    index: u64,
+    state: File,
+    length: u64,
+) -> anyhow::Result<synod_client::Checkpoint> {
+    let bar = byte_progress_bar(length)?;
+    let observed_bar = bar.clone();
+    let checkpoints =
+        common.checkpoints().await?.observe(move |progress| show_progress(&observed_bar, progress));
+    let saved = checkpoints.save(index, state).await;
+    bar.finish_and_clear();
+    saved.map_err(|error| common.socket.explain(error))
 }
 
 async fn fetch(Fetch { common, index, file }: Fetch) -> anyhow::Result<()> {
