@@ -76,6 +76,18 @@ pub struct Report {
     pub history: crate::crd::HistoryStatus,
 }
 
+impl Report {
+    /// Whether the member takes part in its log, even if it has yet to catch up.
+    pub fn is_participating(&self) -> bool {
+        matches!(self.state, MemberState::Active | MemberState::Recovering)
+    }
+
+    /// Whether the member has a log, and it is not `own`.
+    pub fn has_other_log(&self, own: Option<ClusterId>) -> bool {
+        self.cluster.is_some() && self.cluster != own
+    }
+}
+
 /// The space on a member's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskSpace {

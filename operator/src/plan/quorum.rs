@@ -97,9 +97,7 @@ impl View<'_> {
             why += &format!(" ({})", reasons.join("; "));
         }
         let mut remote = self.observed.all_reports().filter(|(pod, _)| pod.own().is_none());
-        if let Some((pod, _)) =
-            remote.find(|(_, report)| report.cluster.is_some_and(|id| Some(id) != self.cluster))
-        {
+        if let Some((pod, _)) = remote.find(|(_, report)| report.has_other_log(self.cluster)) {
             why += &format!("; {}", recovered_elsewhere(&self.desired.pod_name(pod)));
         }
         Blocker::new(BlockerKind::QuorumLost, why)

@@ -2,7 +2,7 @@
 
 use super::condition_value::{ConditionValue, condition_value};
 use crate::crd::{Backup, MemberRole, MemberStatus, PaxosClusterStatus, Reason, SiteRecord, describe_sites};
-use crate::model::report::{ConfigMember, MemberState};
+use crate::model::report::ConfigMember;
 use crate::model::settings::{RetentionSettings, Settings};
 use crate::plan::{Standing, View, majority};
 use crate::validate::Part;
@@ -23,10 +23,7 @@ pub(super) fn update(status: &mut PaxosClusterStatus, view: &View<'_>) {
 fn remote_member(view: &View<'_>, member: &ConfigMember) -> MemberStatus {
     // Without a quorum a survivor may not be healthy, so this field is what shows it to `kubectl synod admin recover`.
     let mut reports = view.observed.all_reports().map(|(_, report)| report);
-    let survivor = reports.find(|report| {
-        report.member == member.member
-            && matches!(report.state, MemberState::Active | MemberState::Recovering)
-    });
+    let survivor = reports.find(|report| report.member == member.member && report.is_participating());
     MemberStatus {
         pod: member.name.clone(),
         incarnation: survivor.and_then(|report| i64::try_from(report.incarnation).ok()),

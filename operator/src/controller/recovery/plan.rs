@@ -214,10 +214,6 @@ fn member_reports(cluster: &Cluster, id: ClusterId) -> impl Iterator<Item = (&St
     cluster.reports.iter().filter(move |(_, r)| r.cluster == Some(id))
 }
 
-fn is_participating(report: &Report) -> bool {
-    matches!(report.state, MemberState::Active | MemberState::Recovering)
-}
-
 /// A message if the log has a quorum; `None` otherwise.
 fn describe_quorum(cluster: &Cluster, id: ClusterId) -> Option<String> {
     if let Some((pod, _)) =
@@ -227,7 +223,7 @@ fn describe_quorum(cluster: &Cluster, id: ClusterId) -> Option<String> {
     }
     let config = member_reports(cluster, id).filter_map(|(_, r)| r.config.as_ref()).max_by_key(|c| c.version);
     let votes = |r: &Report| config.is_none_or(|c: &Config| c.get(r.member).is_some_and(|m| m.voter));
-    let reachable = member_reports(cluster, id).filter(|(_, r)| votes(r) && is_participating(r)).count();
+    let reachable = member_reports(cluster, id).filter(|(_, r)| votes(r) && r.is_participating()).count();
     let voters = config.map(|c| c.voters().count()).filter(|voters| reachable >= majority(*voters))?;
     Some(format!("{reachable} of {voters} voters are reachable: that is a quorum, which will elect a leader"))
 }
@@ -246,7 +242,7 @@ fn check_survivors(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> 
         };
     }
     let mut remote = cluster.reports.iter().filter(|(pod, _)| site_of_pod(pod) != spec.cluster_ref.name);
-    if let Some((pod, _)) = remote.find(|(_, report)| report.cluster.is_some_and(|other| other != id)) {
+    if let Some((pod, _)) = remote.find(|(_, report)| report.has_other_log(Some(id))) {
         return reject(crate::plan::recovered_elsewhere(pod));
     }
     if let Some(pod) = cluster.sidecar_ready.first() {
@@ -265,7 +261,7 @@ fn check_survivors(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> 
     let named = survivors(spec);
     // This includes learners, which may have entries that no surviving voter has.
     let unnamed =
-        member_reports(cluster, id).find(|(_, r)| is_participating(r) && !named.contains(&r.member));
+        member_reports(cluster, id).find(|(_, r)| r.is_participating() && !named.contains(&r.member));
     if let Some((pod, r)) = unnamed {
         return reject(format!(
             "member {} in {pod} has also survived: add it to spec.survivors, or entries that only it has would be lost",
