@@ -33,6 +33,11 @@ type follower[R any] struct {
 	// The follower holds the machine all that time, so queries wait.
 	isUndefined bool
 
+	// unreported lists the skipped entries of the last batch whose report has not succeeded. A new stream tells the member of them.
+	unreported []uint64
+	// skipThrough is the index up to which the entries of this batch may be skipped before they are reported.
+	skipThrough uint64
+
 	// isBusy is true while a save or a test runs in the background.
 	isBusy     atomic.Bool
 	background sync.WaitGroup
@@ -63,7 +68,7 @@ func (f *follower[R]) Describe() *synodpb.FollowMachineRequest {
 	host, _ := os.Hostname()
 	request := &synodpb.FollowMachineRequest{
 		Release: f.release, Host: strings.ToValidUTF8(host, "?"), Tombstones: f.set.tombstones, Started: f.isStarted,
-		CheckpointEvery: f.set.entries, CheckpointInterval: durationpb.New(f.set.interval),
+		CheckpointEvery: f.set.entries, CheckpointInterval: durationpb.New(f.set.interval), Skipped: f.unreported,
 	}
 	_, request.HasDigest = f.machine.(Digester)
 	_, request.HasScratch = f.machine.(Scratcher[R])
@@ -144,11 +149,17 @@ func (f *follower[R]) takeStatus(status *synodpb.ReplicaStatus) {
 }
 
 func (f *follower[R]) applyAll(stream context.Context, entries []synod.Entry, input *synodpb.ApplyEntries) error {
+	f.unreported, f.skipThrough = nil, 0
 	for at := range entries {
 		entry := &entries[at]
 		if slices.Contains(input.GetInvalid(), entry.Index) {
 			f.record(skipped[R](entry.Index, fmt.Errorf("%w: the other replicas have skipped it", ErrInvalidEntry)))
 		} else if err := f.hold(f.ctx, 0, func() error { return f.apply(stream, entry) }); err != nil {
+			return err
+		}
+	}
+	if len(f.unreported) > 0 {
+		if err := f.reportSkips(stream); err != nil {
 			return err
 		}
 	}
@@ -173,13 +184,25 @@ func (f *follower[R]) apply(stream context.Context, entry *synod.Entry) error {
 		return err
 	}
 	if rejection != nil {
+		f.unreported = append(f.unreported, entry.Index)
 		// Another replica may have applied the entry, so nobody may see the state after it until the member has agreed.
-		if err := f.report(stream, &synodpb.ReportReplicaRequest{Skipped: entry.Index}); err != nil {
-			return f.stopIfDiverged(err)
+		if entry.Index > f.skipThrough {
+			if err := f.reportSkips(stream); err != nil {
+				return err
+			}
 		}
 		out = skipped[R](entry.Index, rejection)
 	}
 	f.record(out)
+	return nil
+}
+
+func (f *follower[R]) reportSkips(stream context.Context) error {
+	response, err := f.link.Report(stream, &synodpb.ReportReplicaRequest{Skipped: f.unreported})
+	if err != nil {
+		return f.stopIfDiverged(err)
+	}
+	f.unreported, f.skipThrough = nil, response.GetSkipThrough()
 	return nil
 }
 

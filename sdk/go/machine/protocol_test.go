@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -36,7 +37,7 @@ type scriptedStream struct {
 
 type scriptedReport struct {
 	*pb.ReportReplicaRequest
-	// answer takes the error of the request, or nil for a response with `continues`.
+	// answer takes the error of the request, or nil for a response with `continues` and a `skip_through` of 3.
 	answer chan error
 }
 
@@ -69,7 +70,7 @@ func (m *scriptedMember) ReportReplica(ctx context.Context, request *pb.ReportRe
 	m.reports <- report
 	select {
 	case err := <-report.answer:
-		return &pb.ReportReplicaResponse{Continues: true}, err
+		return &pb.ReportReplicaResponse{Continues: true, SkipThrough: 3}, err
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
@@ -118,6 +119,25 @@ func wantQueriesToWait(t *testing.T, replica *machine.Replica[int]) {
 	}
 }
 
+func TestFurtherSkipsAreReportedTogether(t *testing.T) {
+	member := newScriptedMember(t)
+	start(t, member.client, &account{skips: "7"})
+	first := receive(t, member.streams)
+	var entries []*pb.Entry
+	for at, text := range []string{"7", "7", "7", "1"} {
+		entries = append(entries, &pb.Entry{Index: uint64(at + 1), Payload: []byte(text)})
+	}
+	first.send(&pb.FollowMachineResponse{Instruction: &pb.FollowMachineResponse_Entries{Entries: &pb.ApplyEntries{Entries: entries, Through: 4}}})
+	receive(t, member.reports).answer <- nil
+	rest := receive(t, member.reports)
+	rest.answer <- errUnavailable
+
+	request, want := receive(t, member.streams).request, []uint64{2, 3}
+	if !slices.Equal(rest.GetSkipped(), want) || !slices.Equal(request.GetSkipped(), want) || request.GetApplied() != 4 {
+		t.Errorf("after the failure of %v, the replica sent %v", rest, request)
+	}
+}
+
 func TestSkippedEntryCountsOnlyAfterItsReport(t *testing.T) {
 	member, state := newScriptedMember(t), &account{skips: "7"}
 	replica := start(t, member.client, state)
@@ -129,7 +149,7 @@ func TestSkippedEntryCountsOnlyAfterItsReport(t *testing.T) {
 	report.answer <- errUnavailable
 
 	second := receive(t, member.streams)
-	if got := second.request; report.GetSkipped() != 2 || got.GetApplied() != 1 || !got.GetStarted() || got.GetReplica() != first.request.GetReplica() {
+	if got := second.request; !slices.Equal(report.GetSkipped(), []uint64{2}) || got.GetApplied() != 1 || !got.GetStarted() || got.GetReplica() != first.request.GetReplica() {
 		t.Errorf("after the failure of %v, the replica sent %v", report, got)
 	}
 	second.sendEntry(2, "50", 2)

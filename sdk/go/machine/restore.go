@@ -66,12 +66,12 @@ func (f *follower[R]) reportFailedRestore(stream context.Context, id, index uint
 	if isFault {
 		report.Failure = failed.failure
 	}
-	continues, err := f.link.Report(stream, report)
+	response, err := f.link.Report(stream, report)
 	switch {
 	case err != nil:
 		// Only the member knows whether an older checkpoint would do, so the next stream decides.
 		return err
-	case continues:
+	case response.GetContinues():
 		slog.Warn("synod: cannot restore a checkpoint, and will try another", "index", index, "error", cause)
 		return nil
 	case isFault:

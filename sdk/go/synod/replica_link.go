@@ -104,16 +104,16 @@ func isUnknownReplica(failure *Error) bool {
 	return failure.Reason == ErrNotFound && failure.Resource == ResourceMachine
 }
 
-// Report sends a report once. It returns whether the member offers another checkpoint after a failed restore.
-func (l *ReplicaLink) Report(ctx context.Context, report *synodpb.ReportReplicaRequest) (continues bool, err error) {
+// Report sends a report once.
+func (l *ReplicaLink) Report(ctx context.Context, report *synodpb.ReportReplicaRequest) (*synodpb.ReportReplicaResponse, error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	report.Name, report.Replica = l.replica.Name, l.replica.ID
 	response, err := l.client.machines.ReportReplica(ctx, report)
 	if err != nil {
-		return false, failed(err)
+		return nil, failed(err)
 	}
-	return response.GetContinues(), nil
+	return response, nil
 }
 
 // Sync returns the index that a linearizable query must wait for.

@@ -233,7 +233,9 @@ type FollowMachineRequest struct {
 	// Whether the machine has a digest of its state.
 	HasDigest bool `protobuf:"varint,12,opt,name=has_digest,json=hasDigest,proto3" json:"has_digest,omitempty"`
 	// Whether the machine can supply a scratch instance, into which a test may restore.
-	HasScratch    bool `protobuf:"varint,13,opt,name=has_scratch,json=hasScratch,proto3" json:"has_scratch,omitempty"`
+	HasScratch bool `protobuf:"varint,13,opt,name=has_scratch,json=hasScratch,proto3" json:"has_scratch,omitempty"`
+	// The entries of `ReportReplicaRequest.skipped`, if that report has failed.
+	Skipped       []uint64 `protobuf:"varint,14,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -357,6 +359,13 @@ func (x *FollowMachineRequest) GetHasScratch() bool {
 		return x.HasScratch
 	}
 	return false
+}
+
+func (x *FollowMachineRequest) GetSkipped() []uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
 }
 
 // What a machine has stored with its state, beside the index.
@@ -635,7 +644,8 @@ func (x *RestoreCheckpoint) GetFingerprint() Fingerprint {
 }
 
 // The next input. If the machine rejects an entry as invalid, report it as `skipped`, and wait for the response before the state is
-// used again. If that request fails, the entry does not count as applied.
+// used again. If that request fails, the entry does not count as applied. Further invalid entries of this message up to the response's
+// `skip_through` count at once. Report them together with the next one after that index, or else before the next instruction.
 type ApplyEntries struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The entries, in order.
@@ -937,7 +947,7 @@ type ReportReplicaRequest struct {
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// As in FollowMachineRequest.
 	Replica uint64 `protobuf:"varint,2,opt,name=replica,proto3" json:"replica,omitempty"`
-	// The id of the instruction; 0 for a skipped entry, or a failure to apply one.
+	// The id of the instruction; 0 for skipped entries, or a failure to apply an entry.
 	Id uint64 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
 	// The requested fingerprint; in a test, that of the state from which the snapshot was taken.
 	Fingerprint []byte `protobuf:"bytes,4,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
@@ -947,8 +957,8 @@ type ReportReplicaRequest struct {
 	RestoredFingerprint []byte `protobuf:"bytes,6,opt,name=restored_fingerprint,json=restoredFingerprint,proto3" json:"restored_fingerprint,omitempty"`
 	// In a test: the fingerprint after the checkpoint was restored.
 	CheckpointFingerprint []byte `protobuf:"bytes,7,opt,name=checkpoint_fingerprint,json=checkpointFingerprint,proto3" json:"checkpoint_fingerprint,omitempty"`
-	// The index of an entry that the machine has rejected as invalid.
-	Skipped uint64 `protobuf:"varint,8,opt,name=skipped,proto3" json:"skipped,omitempty"`
+	// The indexes of entries that the machine has rejected as invalid, in order.
+	Skipped []uint64 `protobuf:"varint,8,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
 	// What has failed. A failure of the machine stops the replica, unless the response has `continues`.
 	Failure ReplicaFailure `protobuf:"varint,9,opt,name=failure,proto3,enum=synod.v1.ReplicaFailure" json:"failure,omitempty"`
 	// The index at which it has failed.
@@ -1036,11 +1046,11 @@ func (x *ReportReplicaRequest) GetCheckpointFingerprint() []byte {
 	return nil
 }
 
-func (x *ReportReplicaRequest) GetSkipped() uint64 {
+func (x *ReportReplicaRequest) GetSkipped() []uint64 {
 	if x != nil {
 		return x.Skipped
 	}
-	return 0
+	return nil
 }
 
 func (x *ReportReplicaRequest) GetFailure() ReplicaFailure {
@@ -1061,7 +1071,9 @@ func (x *ReportReplicaRequest) GetFailedAt() uint64 {
 type ReportReplicaResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// After a failed restore: whether the stream offers an older checkpoint next.
-	Continues     bool `protobuf:"varint,1,opt,name=continues,proto3" json:"continues,omitempty"`
+	Continues bool `protobuf:"varint,1,opt,name=continues,proto3" json:"continues,omitempty"`
+	// After skipped entries: the index up to which further ones need no report of their own. See ApplyEntries.
+	SkipThrough   uint64 `protobuf:"varint,2,opt,name=skip_through,json=skipThrough,proto3" json:"skip_through,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1101,6 +1113,13 @@ func (x *ReportReplicaResponse) GetContinues() bool {
 		return x.Continues
 	}
 	return false
+}
+
+func (x *ReportReplicaResponse) GetSkipThrough() uint64 {
+	if x != nil {
+		return x.SkipThrough
+	}
+	return 0
 }
 
 // Prepares a linearizable query.
@@ -1795,7 +1814,7 @@ var File_synod_v1_machines_proto protoreflect.FileDescriptor
 
 const file_synod_v1_machines_proto_rawDesc = "" +
 	"\n" +
-	"\x17synod/v1/machines.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1asynod/v1/checkpoints.proto\x1a\x12synod/v1/log.proto\"\xe7\x03\n" +
+	"\x17synod/v1/machines.proto\x12\bsynod.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1fgoogle/protobuf/timestamp.proto\x1a\x1asynod/v1/checkpoints.proto\x1a\x12synod/v1/log.proto\"\x81\x04\n" +
 	"\x14FollowMachineRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\x12\x18\n" +
@@ -1814,7 +1833,8 @@ const file_synod_v1_machines_proto_rawDesc = "" +
 	"\n" +
 	"has_digest\x18\f \x01(\bR\thasDigest\x12\x1f\n" +
 	"\vhas_scratch\x18\r \x01(\bR\n" +
-	"hasScratchB\n" +
+	"hasScratch\x12\x18\n" +
+	"\askipped\x18\x0e \x03(\x04R\askippedB\n" +
 	"\n" +
 	"\b_applied\"W\n" +
 	"\x0eStoredPosition\x12\x15\n" +
@@ -1863,12 +1883,13 @@ const file_synod_v1_machines_proto_rawDesc = "" +
 	"\x04took\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x04took\x121\n" +
 	"\x14restored_fingerprint\x18\x06 \x01(\fR\x13restoredFingerprint\x125\n" +
 	"\x16checkpoint_fingerprint\x18\a \x01(\fR\x15checkpointFingerprint\x12\x18\n" +
-	"\askipped\x18\b \x01(\x04R\askipped\x122\n" +
+	"\askipped\x18\b \x03(\x04R\askipped\x122\n" +
 	"\afailure\x18\t \x01(\x0e2\x18.synod.v1.ReplicaFailureR\afailure\x12\x1b\n" +
 	"\tfailed_at\x18\n" +
-	" \x01(\x04R\bfailedAt\"5\n" +
+	" \x01(\x04R\bfailedAt\"X\n" +
 	"\x15ReportReplicaResponse\x12\x1c\n" +
-	"\tcontinues\x18\x01 \x01(\bR\tcontinues\"B\n" +
+	"\tcontinues\x18\x01 \x01(\bR\tcontinues\x12!\n" +
+	"\fskip_through\x18\x02 \x01(\x04R\vskipThrough\"B\n" +
 	"\x12SyncReplicaRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
 	"\areplica\x18\x02 \x01(\x04R\areplica\"+\n" +

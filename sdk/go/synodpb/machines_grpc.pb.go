@@ -41,7 +41,7 @@ type MachinesClient interface {
 	// Any other error stops the replica: DIVERGED, CONFLICT/MACHINE before a command outside its query, OTHER_LOG if its stored
 	// position does not fit the log, or COMPACTED if no checkpoint covers the commands that were removed.
 	FollowMachine(ctx context.Context, in *FollowMachineRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[FollowMachineResponse], error)
-	// Answers an instruction, or reports a skipped entry or a failure. NOT_FOUND/MACHINE means that this member has no stream of the
+	// Answers an instruction, or reports skipped entries or a failure. NOT_FOUND/MACHINE means that this member has no stream of the
 	// replica: open it again. DIVERGED stops the replica.
 	ReportReplica(ctx context.Context, in *ReportReplicaRequest, opts ...grpc.CallOption) (*ReportReplicaResponse, error)
 	// Returns the index that the replica must have applied for a linearizable query, and makes its stream reach that index promptly.
@@ -144,7 +144,7 @@ type MachinesServer interface {
 	// Any other error stops the replica: DIVERGED, CONFLICT/MACHINE before a command outside its query, OTHER_LOG if its stored
 	// position does not fit the log, or COMPACTED if no checkpoint covers the commands that were removed.
 	FollowMachine(*FollowMachineRequest, grpc.ServerStreamingServer[FollowMachineResponse]) error
-	// Answers an instruction, or reports a skipped entry or a failure. NOT_FOUND/MACHINE means that this member has no stream of the
+	// Answers an instruction, or reports skipped entries or a failure. NOT_FOUND/MACHINE means that this member has no stream of the
 	// replica: open it again. DIVERGED stops the replica.
 	ReportReplica(context.Context, *ReportReplicaRequest) (*ReportReplicaResponse, error)
 	// Returns the index that the replica must have applied for a linearizable query, and makes its stream reach that index promptly.

@@ -13,6 +13,7 @@ import pytest
 from models import eventually
 
 from synod import Client, Entry, NotAppendedError, Query, Reason, Resource, SynodError
+from synod._machine_service import MachineService
 from synod.aio import AsyncClient, AsyncReplica
 from synod.machine import InvalidEntryError, Machine, MachineFailedError, Replica
 from synod.testing import Cluster
@@ -137,6 +138,29 @@ def test_a_replica_that_skips_what_another_applies_stops(synod_log: Client) -> N
         with pytest.raises(SynodError, match="DIVERGED") as stopped:
             old.wait(timeout=60)
         assert (stopped.value.metadata["conflict"], old.applied, balance(new)) == (1, 0, 50)
+
+
+def test_the_other_entries_of_a_shared_log_are_reported_by_the_page(
+    synod_log: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Sharing(Wallet):
+        def apply(self, entry: Entry) -> int:
+            if entry.type != "pay":
+                raise InvalidEntryError()
+            return super().apply(entry)
+
+    reports, send = [], MachineService.report
+
+    def record(service: MachineService, scope: Any, report: Any, *arguments: Any) -> Any:
+        reports.append(list(report.skipped))
+        return send(service, scope, report, *arguments)
+
+    monkeypatch.setattr(MachineService, "report", record)
+    synod_log.append_many(["other"] * 500)
+    with Replica(synod_log, Sharing(), **options(query=None)) as replica:
+        assert replica.propose("50", type="pay") == 50
+    assert [index for report in reports for index in report] == list(range(1, 501))
+    assert sum(map(bool, reports)) <= 20
 
 
 def test_a_release_whose_digest_diverges_stops(synod_cluster: Cluster, synod_log: Client) -> None:

@@ -87,10 +87,22 @@ test("a skipped entry counts only after its report", async (t) => {
   await assert.rejects(sum(), { reason: "BEHIND" });
   report.reject(transportError("on purpose"));
   const { applied, started } = await requests.next();
-  assert.deepEqual([report.skipped, applied, started], [2, 1, true]);
+  assert.deepEqual([report.skipped, applied, started], [[2], 1, true]);
   instructions.push(entry(2, "50", [2]));
   await setImmediate();
   assert.deepEqual([replica.applied, await sum(), reports.items], [2, 1, []]);
+});
+
+test("further skips are reported together", async (t) => {
+  const { instructions, requests, reports } = await startScripted(t);
+  const texts = ["invalid", "invalid", "invalid", "1"];
+  const entries = texts.map((text, at) => ({ index: at + 1, payload: Buffer.from(text) }));
+  instructions.push({ entries: { entries, through: 4 } });
+  (await reports.next()).resolve({ skipThrough: 4 });
+  const rest = await reports.next();
+  rest.reject(transportError("on purpose"));
+  const { applied, skipped } = await requests.next();
+  assert.deepEqual([rest.skipped, skipped, applied], [[2, 3], [2, 3], 4]);
 });
 
 test("a failure is reported before the replica stops", async (t) => {

@@ -110,6 +110,7 @@ class Follower:
         request = machines_pb2.FollowMachineRequest()
         request.CopyFrom(self._first_request)
         request.started = self._state.reported is not None
+        request.skipped.extend(self._executor.unreported)
         if request.started or self._executor.has_replaced_state:
             request.ClearField("stored")
         elif request.HasField("stored") and request.applied != self._state.applied:

@@ -44,6 +44,10 @@ class Executor:
         self.has_replaced_state = False
         #: Whether a save or a test is running in the background.
         self.is_busy = False
+        #: The skipped entries of the last batch whose report has not succeeded. A new stream tells the member of them.
+        self.unreported: list[int] = []
+        #: The index up to which the entries of this batch may be skipped before they are reported.
+        self._skip_through = 0
 
     def execute(self, message: machines_pb2.FollowMachineResponse) -> None:
         """Executes one instruction, and answers it."""
@@ -82,8 +86,8 @@ class Executor:
                 return self._test_in_place()
         return Report()
 
-    def _report(self, report: Report) -> bool:
-        """Returns `continues`. After any failure but a divergence, a new stream shows whether the replica can go on."""
+    def _report(self, report: Report) -> machines_pb2.ReportReplicaResponse:
+        """After any failure but a divergence, a new stream shows whether the replica can go on."""
         try:
             return self._service.report(self._scope, report)
         except AttemptError as failed:
@@ -105,12 +109,15 @@ class Executor:
 
     def _apply_entries(self, batch: machines_pb2.ApplyEntries) -> None:
         invalid = set(batch.invalid)
+        self.unreported, self._skip_through = [], 0
         for entry in _reads.decode(self._connection, batch.entries, self._state.applied + 1, allows_gaps=True):
             with self._hold():
                 if entry.index in invalid:
                     self._skip(entry, "the other replicas have skipped it")
                 else:
                     self._apply(entry)
+        if self.unreported:
+            self._report_skips()
         if batch.through > self._state.applied:
             with self._hold():
                 self._state.advance(batch.through)
@@ -119,11 +126,17 @@ class Executor:
         try:
             result = _machine_calls.call(self._machine, "apply", entry.index, entry)
         except InvalidEntryError as error:
-            # Another replica may have applied the entry. Nobody may see this state until the member has ruled that out.
-            self._report(Report(skipped=entry.index))
+            self.unreported.append(entry.index)
+            if entry.index > self._skip_through:
+                # Another replica may have applied the entry. Nobody may see this state until the member has ruled that out.
+                self._report_skips()
             self._skip(entry, error.message)
         else:
             self._state.record(entry.index, result, None)
+
+    def _report_skips(self) -> None:
+        self._skip_through = self._report(Report(skipped=self.unreported)).skip_through
+        self.unreported = []
 
     def _skip(self, entry: Entry, why: str) -> None:
         invalid = InvalidEntryError(f"entry {entry.index} is invalid: {why}", index=entry.index)
@@ -188,13 +201,13 @@ class Executor:
         return self._fingerprint(restore.fingerprint)
 
     def _after_failed_restore(self, instruction: int, failure: MachineFailure) -> None:
-        if not self._report(failure.report(instruction)):
+        if not self._report(failure.report(instruction)).continues:
             self._scope.cancel(failure.error)
             self._scope.check()
         logger.warning("%s; trying an older checkpoint", failure, exc_info=failure.__cause__)
 
     def _after_failed_download(self, instruction: int, index: int, error: SynodError) -> None:
-        if self._report(Report(id=instruction, failure=REPLICA_FAILURE_TRANSFER, failed_at=index)):
+        if self._report(Report(id=instruction, failure=REPLICA_FAILURE_TRANSFER, failed_at=index)).continues:
             logger.warning("cannot fetch the checkpoint at index %d, and will try another: %s", index, error)
             return
         # If newer checkpoints have replaced this one meanwhile, the next stream names one of them.

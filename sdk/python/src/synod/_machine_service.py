@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, cast
 
 from synod._connection import Connection
 from synod._errors import AttemptError, NotAppendedError, Reason, Resource, SynodError
@@ -19,11 +19,13 @@ class MachineService:
     def __init__(self, connection: Connection, name: str, replica: int) -> None:
         self._connection, self._name, self._replica = connection, name, replica
 
-    def report(self, scope: Scope, report: machines_pb2.ReportReplicaRequest, timeout: float = _REPORT_TIMEOUT) -> bool:
-        """Makes one attempt, which may raise AttemptError. Returns whether an older checkpoint follows a failed restore."""
+    def report(
+        self, scope: Scope, report: machines_pb2.ReportReplicaRequest, timeout: float = _REPORT_TIMEOUT
+    ) -> machines_pb2.ReportReplicaResponse:
+        """Makes one attempt, which may raise AttemptError."""
         report.name, report.replica = self._name, self._replica
         response, _ = self._connection.attempt(scope, self._connection.machines.ReportReplica, report, timeout)
-        return bool(response.continues)
+        return cast(machines_pb2.ReportReplicaResponse, response)
 
     def read_index(self, timeout: float) -> int:
         """The index that a linearizable query must wait for."""

@@ -37,7 +37,7 @@ pub(super) struct PendingStart {
 pub(super) struct Follower<M: Machine> {
     shared: Arc<Shared<M>>,
     executor: Executor<M>,
-    /// The request of the next stream, except for `applied` and `started`.
+    /// The request of the next stream, except for `applied`, `skipped` and `started`.
     request: FollowMachineRequest,
     start: Option<PendingStart>,
     stream: Option<Streaming<FollowMachineResponse>>,
@@ -180,6 +180,7 @@ impl<M: Machine> Follower<M> {
     async fn open(&mut self) -> Result<FollowMachineResponse, ReplicaError> {
         let progress = self.shared.progress();
         self.request.applied = progress.is_defined.then_some(progress.applied);
+        self.request.skipped.clone_from(&self.executor.unreported);
         self.request.started = self.start.is_none();
         if self.request.started || !progress.is_defined {
             self.request.stored = None;

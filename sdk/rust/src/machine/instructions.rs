@@ -19,6 +19,8 @@ pub(super) struct Executor<M: Machine> {
     abilities: Abilities,
     /// Has one permit, so that at most one snapshot is in use in the background.
     background: Arc<Semaphore>,
+    /// The skipped entries of the last batch whose report has not succeeded. A new stream tells the member of them.
+    pub(super) unreported: Vec<u64>,
 }
 
 /// A snapshot, with what else was taken from the same state.
@@ -39,7 +41,7 @@ fn transfer_failure(id: u64, index: u64) -> ReportReplicaRequest {
 
 impl<M: Machine> Executor<M> {
     pub(super) fn new(shared: Arc<Shared<M>>, abilities: Abilities) -> Executor<M> {
-        Executor { shared, abilities, background: Arc::new(Semaphore::new(1)) }
+        Executor { shared, abilities, background: Arc::new(Semaphore::new(1)), unreported: Vec::new() }
     }
 
     async fn report(&self, report: ReportReplicaRequest) -> Result<(), Interruption> {
@@ -55,20 +57,36 @@ impl<M: Machine> Executor<M> {
         }
     }
 
-    pub(super) async fn apply(&self, batch: ApplyEntries) -> Result<(), Interruption> {
+    pub(super) async fn apply(&mut self, batch: ApplyEntries) -> Result<(), Interruption> {
         let ApplyEntries { entries, invalid, through } = batch;
         self.shared.link.note_seen(entries.last().map_or(0, |entry| entry.index));
+        self.unreported.clear();
+        let mut skip_through = 0;
         for entry in entries.into_iter().map(Entry::from) {
             if invalid.contains(&entry.index) {
                 self.shared.skip(entry.index, "the other replicas have skipped it as invalid".to_owned());
             } else if let Some(explanation) = self.shared.apply(&entry)? {
-                // Another replica may have applied the entry. The member then rejects the report, and this replica stops before it.
-                self.report(ReportReplicaRequest { skipped: entry.index, ..Default::default() }).await?;
+                self.unreported.push(entry.index);
+                if entry.index > skip_through {
+                    // Another replica may have applied the entry. The member then rejects the report, and this replica stops before it.
+                    skip_through = self.report_skips().await?;
+                }
                 self.shared.skip(entry.index, explanation);
             }
         }
+        if !self.unreported.is_empty() {
+            self.report_skips().await?;
+        }
         self.shared.advance(through);
         Ok(())
+    }
+
+    /// Returns the index up to which further entries may be skipped before they are reported.
+    async fn report_skips(&mut self) -> Result<u64, Interruption> {
+        let report = ReportReplicaRequest { skipped: self.unreported.clone(), ..Default::default() };
+        let response = self.shared.link.report(report).await?;
+        self.unreported.clear();
+        Ok(response.skip_through)
     }
 
     pub(super) async fn compare(&self, id: u64, kind: Fingerprint) -> Result<(), Interruption> {

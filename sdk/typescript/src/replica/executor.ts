@@ -45,6 +45,8 @@ export class Executor {
   isUndefined = false;
   /** The index of the last checkpoint that was restored. */
   restored: number | undefined;
+  /** The skipped entries of the last batch whose report has not succeeded. A new stream tells the member of them. */
+  unreported: number[] = [];
   readonly #replica: ReplicaParts;
   /** The saves and tests that have not ended, including their reports. None of them rejects. */
   readonly #background = new Set<Promise<void>>();
@@ -101,6 +103,8 @@ export class Executor {
   async #applyAll({ entries, invalid, through }: wire.ApplyEntries): Promise<void> {
     const { link, progress, stopped } = this.#replica;
     const skippedByAll = new Set(invalid?.map(toNumber));
+    this.unreported = [];
+    let skipThrough = 0;
     let sliceEnd = now() + TIME_SLICE;
     for (const message of entries ?? []) {
       if (now() > sliceEnd) {
@@ -114,12 +118,16 @@ export class Executor {
       const isKnownInvalid = skippedByAll.has(index);
       const outcome = isKnownInvalid ? { error: skippedError(index) } : this.#apply(entry);
       if ("error" in outcome) {
-        if (!isKnownInvalid) await this.#confirmSkip(index);
+        if (!isKnownInvalid) {
+          this.unreported.push(index);
+          if (index > skipThrough) skipThrough = await this.#reportSkips();
+        }
         warn(outcome.error.message);
       }
       progress.record(index, outcome);
     }
     progress.trim();
+    if (this.unreported.length > 0) await this.#reportSkips();
     if (toNumber(through) > progress.applied) progress.moveTo(toNumber(through));
   }
 
@@ -133,12 +141,17 @@ export class Executor {
     }
   }
 
-  /** Another replica may have applied the entry, so nobody may see the state after it until the member has agreed. */
-  async #confirmSkip(index: number): Promise<void> {
+  /**
+   * Another replica may have applied the entries, so nobody may see the state until the member has agreed. Resolves to the index up
+   * to which further entries may be skipped before they are reported.
+   */
+  async #reportSkips(): Promise<number> {
     const { link, progress, stop } = this.#replica;
     progress.hold();
     try {
-      await link.report({ skipped: index });
+      const { skipThrough } = await link.report({ skipped: this.unreported });
+      this.unreported = [];
+      return toNumber(skipThrough);
     } catch (error) {
       if (hasReason(error, "DIVERGED")) stop(error);
       throw error;

@@ -118,6 +118,7 @@ export class Follower {
       ...this.#options.description,
       host: hostname(),
       applied: this.#executor.isUndefined ? null : progress.applied,
+      skipped: this.#executor.unreported,
       stored: this.#storedPosition(),
       started: this.isStarted,
       hasDigest: hasMethod(machine, "digest"),

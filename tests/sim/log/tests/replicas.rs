@@ -48,6 +48,7 @@ fn ordinary_application(episode: Episode) -> Plan {
         local_pods: 3,
         remote_pods: 0,
         has_reader: false,
+        skips_foreign_entries: false,
         checkpoint_every: 20,
         retention: None,
         truncates_streams: false,

@@ -51,7 +51,7 @@ REPLICA_STATE_DIFFERS: ReplicaState
 REPLICA_STATE_STOPPED: ReplicaState
 
 class FollowMachineRequest(_message.Message):
-    __slots__ = ("name", "replica", "release", "host", "query", "tombstones", "applied", "stored", "started", "checkpoint_every", "checkpoint_interval", "has_digest", "has_scratch")
+    __slots__ = ("name", "replica", "release", "host", "query", "tombstones", "applied", "stored", "started", "checkpoint_every", "checkpoint_interval", "has_digest", "has_scratch", "skipped")
     NAME_FIELD_NUMBER: _ClassVar[int]
     REPLICA_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
@@ -65,6 +65,7 @@ class FollowMachineRequest(_message.Message):
     CHECKPOINT_INTERVAL_FIELD_NUMBER: _ClassVar[int]
     HAS_DIGEST_FIELD_NUMBER: _ClassVar[int]
     HAS_SCRATCH_FIELD_NUMBER: _ClassVar[int]
+    SKIPPED_FIELD_NUMBER: _ClassVar[int]
     name: str
     replica: int
     release: str
@@ -78,7 +79,8 @@ class FollowMachineRequest(_message.Message):
     checkpoint_interval: _duration_pb2.Duration
     has_digest: bool
     has_scratch: bool
-    def __init__(self, name: _Optional[str] = ..., replica: _Optional[int] = ..., release: _Optional[str] = ..., host: _Optional[str] = ..., query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., tombstones: _Optional[_Iterable[str]] = ..., applied: _Optional[int] = ..., stored: _Optional[_Union[StoredPosition, _Mapping]] = ..., started: _Optional[bool] = ..., checkpoint_every: _Optional[int] = ..., checkpoint_interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., has_digest: _Optional[bool] = ..., has_scratch: _Optional[bool] = ...) -> None: ...
+    skipped: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, name: _Optional[str] = ..., replica: _Optional[int] = ..., release: _Optional[str] = ..., host: _Optional[str] = ..., query: _Optional[_Union[_log_pb2.Query, _Mapping]] = ..., tombstones: _Optional[_Iterable[str]] = ..., applied: _Optional[int] = ..., stored: _Optional[_Union[StoredPosition, _Mapping]] = ..., started: _Optional[bool] = ..., checkpoint_every: _Optional[int] = ..., checkpoint_interval: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., has_digest: _Optional[bool] = ..., has_scratch: _Optional[bool] = ..., skipped: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class StoredPosition(_message.Message):
     __slots__ = ("log_id", "time")
@@ -177,16 +179,18 @@ class ReportReplicaRequest(_message.Message):
     took: _duration_pb2.Duration
     restored_fingerprint: bytes
     checkpoint_fingerprint: bytes
-    skipped: int
+    skipped: _containers.RepeatedScalarFieldContainer[int]
     failure: ReplicaFailure
     failed_at: int
-    def __init__(self, name: _Optional[str] = ..., replica: _Optional[int] = ..., id: _Optional[int] = ..., fingerprint: _Optional[bytes] = ..., took: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., restored_fingerprint: _Optional[bytes] = ..., checkpoint_fingerprint: _Optional[bytes] = ..., skipped: _Optional[int] = ..., failure: _Optional[_Union[ReplicaFailure, str]] = ..., failed_at: _Optional[int] = ...) -> None: ...
+    def __init__(self, name: _Optional[str] = ..., replica: _Optional[int] = ..., id: _Optional[int] = ..., fingerprint: _Optional[bytes] = ..., took: _Optional[_Union[datetime.timedelta, _duration_pb2.Duration, _Mapping]] = ..., restored_fingerprint: _Optional[bytes] = ..., checkpoint_fingerprint: _Optional[bytes] = ..., skipped: _Optional[_Iterable[int]] = ..., failure: _Optional[_Union[ReplicaFailure, str]] = ..., failed_at: _Optional[int] = ...) -> None: ...
 
 class ReportReplicaResponse(_message.Message):
-    __slots__ = ("continues",)
+    __slots__ = ("continues", "skip_through")
     CONTINUES_FIELD_NUMBER: _ClassVar[int]
+    SKIP_THROUGH_FIELD_NUMBER: _ClassVar[int]
     continues: bool
-    def __init__(self, continues: _Optional[bool] = ...) -> None: ...
+    skip_through: int
+    def __init__(self, continues: _Optional[bool] = ..., skip_through: _Optional[int] = ...) -> None: ...
 
 class SyncReplicaRequest(_message.Message):
     __slots__ = ("name", "replica")

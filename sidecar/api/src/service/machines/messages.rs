@@ -40,6 +40,7 @@ pub(super) fn spec(
             Some(_) => State::Initial,
         },
         applied: Index(request.applied.unwrap_or(0)),
+        skipped: request.skipped.iter().copied().map(Index).collect(),
         is_started: request.started,
         checkpoint_every: Some(request.checkpoint_every).filter(|entries| *entries > 0),
         checkpoint_interval: interval.transpose()?,

@@ -102,21 +102,27 @@ impl Service {
         request: ReportReplicaRequest,
     ) -> Result<ReportReplicaResponse> {
         let session = self.find_session(context, request.name.clone(), request.replica)?;
-        if request.skipped > 0 {
-            self.wait_for_skip_verdict(&session, Index(request.skipped), context.deadline).await?;
-            return Ok(ReportReplicaResponse::default());
+        let skipped: Vec<Index> = request.skipped.iter().copied().map(Index).collect();
+        if let Some(&last) = skipped.last() {
+            session.with_view(|host, key, view| host.note_skips(key, &skipped, view));
+            let skip_through = self.wait_for_skip_verdict(&session, last, context.deadline).await?;
+            return Ok(ReportReplicaResponse { skip_through: skip_through.0, ..Default::default() });
         }
         let report = messages::report(&request)?;
         let answer = session.with_view(|host, key, view| host.report(key, &report, view));
         session.wake();
         self.machines.wake_coordinator();
-        Ok(ReportReplicaResponse { continues: answer.continues })
+        Ok(ReportReplicaResponse { continues: answer.continues, ..Default::default() })
     }
 
-    async fn wait_for_skip_verdict(&self, session: &Session, index: Index, deadline: Instant) -> Result<()> {
+    async fn wait_for_skip_verdict(
+        &self,
+        session: &Session,
+        index: Index,
+        deadline: Instant,
+    ) -> Result<Index> {
         let give_up_at = deadline.min(Instant::now() + SKIP_VERDICT_TIMEOUT);
         let mut machines = session.handle().machines();
-        session.with_view(|host, key, view| host.note_skip(key, index, view));
         loop {
             machines.mark_unchanged();
             let is_impatient = Instant::now() >= give_up_at;

@@ -412,14 +412,24 @@ impl Roster {
 
     /// How the newest release that has probably applied this entry, and has no replica left to ask, compares with `own` by age.
     pub(super) fn departed_applier(&self, index: Index, own: &str) -> Option<Ordering> {
-        let live = self.live_releases();
         let has_got = |release: &&Release| {
             release.unconfirmed.is_some_and(|range| range.after < index && index <= range.through)
         };
-        let departed = self.releases.iter().filter(|(id, _)| *id != own && !live.contains(*id));
-        let newest =
-            departed.map(|(_, release)| release).filter(has_got).map(|release| release.number).max()?;
+        let newest = self.departed(own).filter(has_got).map(|release| release.number).max()?;
         Some(newest.cmp(&self.number_of(own)))
+    }
+
+    /// The last index, from `index` on, before the next entry that has a [`Roster::departed_applier`]; `None` if none follows.
+    pub(super) fn before_departed_applier(&self, index: Index, own: &str) -> Option<Index> {
+        let ranges = self.departed(own).filter_map(|release| release.unconfirmed);
+        ranges.filter(|range| range.through > index).map(|range| range.after.max(index)).min()
+    }
+
+    /// The releases other than `own` that have no running replica.
+    fn departed(&self, own: &str) -> impl Iterator<Item = &Release> {
+        let live = self.live_releases();
+        let departed = self.releases.iter().filter(move |(id, _)| *id != own && !live.contains(*id));
+        departed.map(|(_, release)| release)
     }
 
     fn forget_a_release(&mut self) {

@@ -42,8 +42,20 @@ impl Skips {
     }
 
     pub(super) fn was_applied(&self, index: Index) -> bool {
-        let is_in_gap = self.gaps.range(index..).next().is_some_and(|(_, after)| *after < index);
+        let is_in_gap = self.gap_end(index).is_some();
         index > self.known_after && !is_in_gap && self.is_judged(index) && !self.was_skipped(index)
+    }
+
+    /// The last index of the unknown range that contains `index`, or `index` itself if its fate is known. `None` if that range is
+    /// the one that has yet to be judged.
+    pub(super) fn unknown_through(&self, index: Index) -> Option<Index> {
+        let known_after = self.gap_end(index).unwrap_or(index).max(self.known_after);
+        self.is_judged(index).then_some(known_after)
+    }
+
+    fn gap_end(&self, index: Index) -> Option<Index> {
+        let (through, after) = self.gaps.range(index..).next()?;
+        (*after < index).then_some(*through)
     }
 
     /// The first entry at which an observation contradicts the record, or skips what one of the `others` has applied.
@@ -65,7 +77,8 @@ impl Skips {
         if through <= self.judged_through {
             return;
         }
-        let after = observations.iter().map(|own| own.after).min().unwrap_or(through);
+        // A replica whose restore is on its way answers from before its `after`. A gap must not reach into the next one.
+        let after = observations.iter().map(|own| own.after).fold(through, Index::min);
         if after > self.judged_through {
             self.gaps.insert(after, self.judged_through);
         }

@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_128;
 /// The category of the streams that commands are in, if they have tags.
 pub(super) const OWN_CATEGORY: &str = "account";
 /// The operation of a command that every release rejects as invalid.
-const MALFORMED: u8 = u8::MAX;
+pub(super) const MALFORMED: u8 = u8::MAX;
 
 /// A bug in a release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -264,10 +264,10 @@ impl Member {
         Some(self.host.report(key, report, &self.known.view(now)))
     }
 
-    /// Takes the report of a skipped entry, and returns the key under which its verdict is given.
-    pub(super) fn report_skip(&mut self, replica: u64, index: Index, now: Instant) -> Option<u32> {
+    /// Takes the report of skipped entries, and returns the key under which their verdict is given.
+    pub(super) fn report_skips(&mut self, replica: u64, indexes: &[Index], now: Instant) -> Option<u32> {
         let key = self.wake(replica)?;
-        self.host.note_skip(key, index, &self.known.view(now));
+        self.host.note_skips(key, indexes, &self.known.view(now));
         Some(key)
     }
 
@@ -281,7 +281,7 @@ impl Member {
         index: Index,
         is_impatient: bool,
         now: Instant,
-    ) -> Option<Result<(), Stop>> {
+    ) -> Option<Result<Index, Stop>> {
         self.host.skip_verdict(key, index, is_impatient, &self.known.view(now))
     }
 

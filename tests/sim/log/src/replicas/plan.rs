@@ -85,6 +85,8 @@ pub struct Plan {
     pub truncates_streams: bool,
     /// Whether other applications have streams, and delete them.
     pub has_foreign_streams: bool,
+    /// Whether the machine rejects their entries as invalid, if its query includes them.
+    pub skips_foreign_entries: bool,
     /// Scales the rate of all faults; 0 for none.
     pub faults: u64,
     /// What happens, in this order.
@@ -131,6 +133,7 @@ impl Plan {
             truncates_streams: random.chance(500),
             has_foreign_streams: random.chance(800),
             faults: random.one_of(&[0, 1, 1, 3]),
+            skips_foreign_entries: random.chance(500),
             episodes,
         }
     }

@@ -28,6 +28,8 @@ kinds! {
         ForeignTombstone = "foreign_tombstone",
         ErasurePurged = "erasure_purged",
         SkipWithheld = "skipped_entry_withheld",
+        SkipDeferred = "skipped_entry_reported_later",
+        SkipOnNewStream = "skipped_entry_reported_on_new_stream",
         Saved = "checkpoint_saved",
         OlderCheckpointUsed = "older_checkpoint_used",
         RestoredWhileRunning = "restored_while_running",

@@ -1,6 +1,6 @@
 //! The members and pods of a run, and what happens to them in each tick of its clock.
 
-use super::application::{Ledger, OWN_CATEGORY, Release, stream};
+use super::application::{Ledger, MALFORMED, OWN_CATEGORY, Release, stream};
 use super::environment::Environment;
 use super::member::{Member, on_machine};
 use super::plan::{Commands, Plan, Sdk};
@@ -123,7 +123,9 @@ impl World {
 
     pub(super) fn append_foreign_entry(&mut self, is_tagged: bool) {
         let tags = Vec::from_iter(is_tagged.then(|| stream(FOREIGN_CATEGORY, &mut self.env.random)));
-        let entry = Entry::default().with_tags("other", &tags).expect("the names are valid");
+        let payload = if self.env.plan.skips_foreign_entries { vec![MALFORMED, 0] } else { Vec::new() };
+        let entry =
+            Entry::from(bytes::Bytes::from(payload)).with_tags("other", &tags).expect("the names are valid");
         self.env.log.administer(Operation::Append(Append::of([entry])));
     }
 

@@ -53,6 +53,7 @@ impl Host {
         if let Some(previous) = previous.and_then(|key| self.sessions.remove(&key)) {
             session.succeed(previous);
         }
+        session.note_unreported_skips();
         self.sessions.insert(key, session);
     }
 
@@ -108,24 +109,25 @@ impl Host {
         self.sessions.get_mut(&key).map(|session| session.report(report, view)).unwrap_or_default()
     }
 
-    /// A replica has rejected an entry as invalid. It waits until [`Host::skip_verdict`] has an outcome.
-    pub fn note_skip(&mut self, key: u32, index: Index, view: &View<'_>) {
+    /// A replica has rejected entries as invalid. It waits until [`Host::skip_verdict`] has an outcome for the last.
+    pub fn note_skips(&mut self, key: u32, indexes: &[Index], view: &View<'_>) {
         if let Some(session) = self.sessions.get_mut(&key) {
-            session.note_skip(index, view);
+            session.note_skips(indexes, view);
         }
     }
 
     /// Whether a replica may continue after a skipped entry; `None` while that is open, unless the caller `is_impatient`.
+    /// If it may, the result is the index up to which it may skip further entries of the same page before it reports them.
     pub fn skip_verdict(
         &mut self,
         key: u32,
         index: Index,
         is_impatient: bool,
         view: &View<'_>,
-    ) -> Option<Result<(), Stop>> {
+    ) -> Option<Result<Index, Stop>> {
         self.sessions
             .get_mut(&key)
-            .map_or(Some(Ok(())), |session| session.skip_verdict(index, is_impatient, view))
+            .map_or(Some(Ok(index)), |session| session.skip_verdict(index, is_impatient, view))
     }
 
     fn collect_events(&mut self) {

@@ -26,6 +26,8 @@ pub struct Spec {
     pub state: State,
     /// The last index that this state includes.
     pub applied: Index,
+    /// The entries that it has skipped as invalid, and could not report.
+    pub skipped: Vec<Index>,
     /// Whether an earlier stream has told it that it has started.
     pub is_started: bool,
     /// It saves a checkpoint after this many entries of input.

@@ -24,9 +24,11 @@ struct Batch {
     entries: VecDeque<(Index, LogEntry)>,
     invalid: Vec<Index>,
     through: Index,
+    /// Invalid entries up to this index count before they are reported.
+    skip_through: Index,
 }
 
-/// The report of a skipped entry, which awaits its response.
+/// The report of skipped entries, which awaits its response.
 #[derive(Clone, Copy, Debug)]
 struct Skip {
     key: u32,
@@ -41,6 +43,8 @@ pub(super) struct Follower {
     reopen_at: Instant,
     batch: Option<Batch>,
     skip: Option<Skip>,
+    /// The skipped entries of the last batch whose report has not succeeded.
+    unreported: Vec<Index>,
     /// The id of the instruction for which a checkpoint is being uploaded.
     save: u64,
     /// The report of a test in a scratch instance, and when that ends.
@@ -57,6 +61,9 @@ impl Replica {
             self.member = self.place.sidecar.unwrap_or_else(|| env.random.below(3) as usize);
             env.note(|| format!("{} opens a stream at member {}", self.describe(), self.member + 1));
             self.watched_after = self.applied;
+            if self.follower.unreported.first().is_some_and(|index| *index <= self.applied) {
+                env.count(Situation::SkipOnNewStream);
+            }
             self.follower.stream = Some(members[self.member].open(self.spec(env), env));
         }
         let member = &mut members[self.member];
@@ -94,6 +101,7 @@ impl Replica {
             tombstones: Vec::new(),
             state,
             applied: if state == State::Undefined { Index(0) } else { self.applied },
+            skipped: self.follower.unreported.clone(),
             is_started: self.is_started,
             checkpoint_every: Some(env.plan.checkpoint_every),
             checkpoint_interval: Some(CHECKPOINT_INTERVAL),
@@ -150,7 +158,9 @@ impl Replica {
         match instruction {
             Instruction::Probe => {}
             Instruction::Apply { entries, invalid, through } => {
-                self.follower.batch = Some(Batch { entries: entries.into(), invalid, through });
+                self.follower.unreported.clear();
+                self.follower.batch =
+                    Some(Batch { entries: entries.into(), invalid, through, skip_through: Index(0) });
             }
             Instruction::Status(status) => self.note_status(&status, env),
             Instruction::Compare(method) => report.fingerprint = self.fingerprint(Some(method), env),
@@ -183,21 +193,36 @@ impl Replica {
     fn apply_next(&mut self, member: &mut Member, env: &mut Environment) {
         let Some(batch) = &mut self.follower.batch else { return };
         let Some((index, LogEntry { entry, .. })) = batch.entries.pop_front() else {
+            if !self.follower.unreported.is_empty() {
+                return self.report_skips(member, env);
+            }
             assert!(batch.through >= self.applied, "a position moves back only by a restore");
             self.applied = batch.through;
             self.follower.batch = None;
             return env.check_input(self);
         };
         assert!(index > self.applied, "no entry is delivered twice");
+        let may_skip = index <= batch.skip_through;
         if batch.invalid.contains(&index) {
             env.count(Situation::SkipWithheld);
             self.skip(index);
         } else if !self.apply(index, &entry, env) {
             env.note(|| format!("{} rejects {index}", self.describe()));
-            match member.report_skip(self.id, index, env.now) {
-                Some(key) => self.follower.skip = Some(Skip { key, index, since: env.now }),
-                None => self.disconnect(member, env),
+            self.follower.unreported.push(index);
+            if may_skip {
+                env.count(Situation::SkipDeferred);
+                self.skip(index);
+            } else {
+                self.report_skips(member, env);
             }
+        }
+    }
+
+    fn report_skips(&mut self, member: &mut Member, env: &mut Environment) {
+        let indexes = &self.follower.unreported;
+        match member.report_skips(self.id, indexes, env.now).zip(indexes.last()) {
+            Some((key, &index)) => self.follower.skip = Some(Skip { key, index, since: env.now }),
+            None => self.disconnect(member, env),
         }
     }
 
@@ -212,7 +237,15 @@ impl Replica {
         }
         match member.skip_verdict(key, index, env.now.since(since) >= SKIP_PATIENCE, env.now) {
             None => return,
-            Some(Ok(())) => self.skip(index),
+            Some(Ok(skip_through)) => {
+                self.follower.unreported.clear();
+                if let Some(batch) = &mut self.follower.batch {
+                    batch.skip_through = skip_through;
+                }
+                if index > self.applied {
+                    self.skip(index);
+                }
+            }
             Some(Err(stop)) => self.stop = Some((stop.cause, stop.index)),
         }
         self.follower.skip = None;

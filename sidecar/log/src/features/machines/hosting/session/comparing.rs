@@ -25,8 +25,10 @@ const INTERVAL: Duration = Duration::from_secs(30);
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A replica waits for the verdict on a skipped entry at most once in this time, or a log full of them would hold it up.
 const SKIP_INTERVAL: Duration = Duration::from_secs(1);
-/// The number of skipped entries that a session remembers.
-const MAX_SKIPS: usize = 32;
+/// The number of skipped entries that a session remembers. A lagging replica delays the verdict on them for all.
+const MAX_SKIPS: usize = 1_024;
+/// The number of skipped entries in the answer to a round, which is stored in the log.
+const MAX_OBSERVED_SKIPS: usize = 32;
 /// All replicas hash their snapshots at the same index, and apply nothing meanwhile. Larger or slower ones are not compared.
 const MAX_HASHED_BYTES: u64 = 4 << 20;
 const MAX_HASH_TIME: Duration = Duration::from_millis(50);
@@ -108,6 +110,11 @@ impl Comparing {
             (self.asked, self.answered) = (0, 0);
             self.start_over();
         }
+    }
+
+    fn add_rejection(&mut self, index: Index) {
+        self.add_skip(index);
+        self.has_rejected = true;
     }
 
     fn add_skip(&mut self, index: Index) {
@@ -222,11 +229,14 @@ impl Session {
     fn observe(&mut self, round: u64, through: Index, fingerprint: Option<Fingerprint>, took: Duration) {
         let Comparing { after, skipped, answered, .. } = &mut self.comparing;
         *answered = round.max(*answered);
+        let mut newest_first = skipped.range(..=through).rev().copied();
+        let mut listed = Vec::from_iter(newest_first.by_ref().take(MAX_OBSERVED_SKIPS));
+        listed.reverse();
         let observation = Observation {
             replica: self.spec.name.clone(),
-            after: *after,
+            after: newest_first.next().unwrap_or_default().max(*after),
             through,
-            skipped: skipped.range(..=through).copied().collect(),
+            skipped: listed,
             fingerprint,
             took,
         };
@@ -321,15 +331,32 @@ impl Session {
         invalid
     }
 
-    /// The replica has rejected an entry, and waits until [`Session::skip_verdict`] has an outcome.
-    pub(crate) fn note_skip(&mut self, index: Index, view: &View<'_>) {
+    /// Takes the skipped entries whose report has failed on the previous stream. Those that the state lacks are delivered again.
+    pub(crate) fn note_unreported_skips(&mut self) {
+        for index in core::mem::take(&mut self.spec.skipped) {
+            if index <= self.spec.applied {
+                self.comparing.add_rejection(index);
+            }
+        }
+    }
+
+    /// The replica has rejected entries, and waits until [`Session::skip_verdict`] has an outcome for the last.
+    pub(crate) fn note_skips(&mut self, indexes: &[Index], view: &View<'_>) {
+        let Some(&index) = indexes.last() else { return };
         self.note_answer(None, view);
-        self.comparing.add_skip(index);
-        self.comparing.has_rejected = true;
+        for &rejected in indexes {
+            self.comparing.add_rejection(rejected);
+            // The session may forget this entry before its next review.
+            if comparisons(view).is_some_and(|comparisons| comparisons.skips.was_applied(rejected)) {
+                self.stop_because(Cause::Skipped, rejected);
+            }
+        }
         let is_rare = self.comparing.last_hold.is_none_or(|time| view.now.since(time) >= SKIP_INTERVAL);
         let is_new = comparisons(view).is_some_and(|comparisons| !comparisons.skips.is_judged(index));
         // A save that is already on its way would store the state without the entry, and let retention remove the entry.
-        if (is_rare || self.is_saving()) && is_new && self.spec.may_save && self.has_peers(view) {
+        let will_be_saved =
+            self.pending.values().any(|pending| matches!(pending.task, Task::Save) && pending.index >= index);
+        if (is_rare || will_be_saved) && is_new && self.spec.may_save && self.has_peers(view) {
             self.comparing.held_at = Some(index);
         }
     }
@@ -341,13 +368,22 @@ impl Session {
         machine.roster().departed_applier(index, &self.spec.name.release)
     }
 
-    /// Whether the replica may continue after a skipped entry; `None` while that is open.
+    /// The index up to which the replica may skip entries after `index` without asking, because nothing is known that would stop it.
+    /// A machine that shares its log with other entries would otherwise need a round trip for each of them.
+    fn skip_through(&self, index: Index, view: &View<'_>) -> Index {
+        let Some(machine) = view.machine() else { return self.last_input };
+        let unknown = machine.record.comparisons.skips.unknown_through(index);
+        let undisputed = machine.roster().before_departed_applier(index, &self.spec.name.release);
+        unknown.into_iter().chain(undisputed).fold(self.last_input, Index::min)
+    }
+
+    /// See [`Host::skip_verdict`](crate::machines::hosting::Host::skip_verdict).
     pub(crate) fn skip_verdict(
         &mut self,
         index: Index,
         is_impatient: bool,
         view: &View<'_>,
-    ) -> Option<Result<(), Stop>> {
+    ) -> Option<Result<Index, Stop>> {
         self.review(view);
         let skips = comparisons(view).map(|comparisons| &comparisons.skips);
         if skips.is_some_and(|skips| skips.was_applied(index)) {
@@ -374,6 +410,6 @@ impl Session {
             }
             (self.comparing.held_at, self.comparing.last_hold) = (None, Some(view.now));
         }
-        Some(divergence.map_or(Ok(()), Err))
+        Some(divergence.map_or_else(|| Ok(self.skip_through(index, view)), Err))
     }
 }
