@@ -156,11 +156,14 @@ def test_the_other_entries_of_a_shared_log_are_reported_by_the_page(
         return send(service, scope, report, *arguments)
 
     monkeypatch.setattr(MachineService, "report", record)
-    synod_log.append_many(["other"] * 500)
-    with Replica(synod_log, Sharing(), **options(query=None)) as replica:
-        assert replica.propose("50", type="pay") == 50
-    assert [index for report in reports for index in report] == list(range(1, 501))
-    assert sum(map(bool, reports)) <= 20
+    # With a peer and frequent checkpoints, the reports also wait for rounds.
+    shared = options(query=None, checkpoint_every=500)
+    with Replica(synod_log, Sharing(), **shared) as one, Replica(synod_log, Sharing(), **shared) as other:
+        for _ in range(10):
+            synod_log.append_many(["other"] * 500)
+        assert (one.propose("50", type="pay"), other.propose("50", type="pay")) == (50, 0)
+    assert {index for report in reports for index in report} == set(range(1, 5001))
+    assert sum(map(bool, reports)) <= 100
 
 
 def test_a_release_whose_digest_diverges_stops(synod_cluster: Cluster, synod_log: Client) -> None:

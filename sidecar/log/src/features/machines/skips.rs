@@ -46,11 +46,17 @@ impl Skips {
         index > self.known_after && !is_in_gap && self.is_judged(index) && !self.was_skipped(index)
     }
 
-    /// The last index of the unknown range that contains `index`, or `index` itself if its fate is known. `None` if that range is
-    /// the one that has yet to be judged.
-    pub(super) fn unknown_through(&self, index: Index) -> Option<Index> {
-        let known_after = self.gap_end(index).unwrap_or(index).max(self.known_after);
-        self.is_judged(index).then_some(known_after)
+    /// The last index, from `index` on, before the next entry that is known to have been applied; `None` if none follows.
+    pub(super) fn before_applied(&self, index: Index) -> Option<Index> {
+        let mut last = index.max(self.known_after);
+        while last < self.judged_through {
+            let next = last.next();
+            if self.was_applied(next) {
+                return Some(last);
+            }
+            last = self.gap_end(next).unwrap_or(next);
+        }
+        None
     }
 
     fn gap_end(&self, index: Index) -> Option<Index> {

@@ -372,9 +372,9 @@ impl Session {
     /// A machine that shares its log with other entries would otherwise need a round trip for each of them.
     fn skip_through(&self, index: Index, view: &View<'_>) -> Index {
         let Some(machine) = view.machine() else { return self.last_input };
-        let unknown = machine.record.comparisons.skips.unknown_through(index);
-        let undisputed = machine.roster().before_departed_applier(index, &self.spec.name.release);
-        unknown.into_iter().chain(undisputed).fold(self.last_input, Index::min)
+        let applied = machine.record.comparisons.skips.before_applied(index);
+        let departed = machine.roster().before_departed_applier(index, &self.spec.name.release);
+        applied.into_iter().chain(departed).fold(self.last_input, Index::min)
     }
 
     /// See [`Host::skip_verdict`](crate::machines::hosting::Host::skip_verdict).
