@@ -33,6 +33,18 @@ pub struct Container {
     pub pid: u32,
 }
 
+impl Container {
+    /// The container's root directory, as this machine sees it.
+    pub fn root(&self) -> PathBuf {
+        format!("/proc/{}/root", self.pid).into()
+    }
+
+    /// The socket of the pod's member or proxy, as this machine sees it.
+    pub fn socket(&self) -> PathBuf {
+        self.root().join("run/synod/synod.sock")
+    }
+}
+
 /// A program that is ready to run in a container: see [`Cluster::exec_on_node`].
 #[derive(Debug)]
 pub struct Exec {

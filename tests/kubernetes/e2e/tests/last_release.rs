@@ -25,13 +25,13 @@ use super::upgrades::{raise_format_level, wait_rolled};
 const APPLICATIONS: &str = "applications";
 
 /// The path of a program of the last release, or of its `source`.
-fn baseline(part: &str) -> String {
+pub(super) fn baseline(part: &str) -> String {
     let script = root().join("tests/process/upgrade/baseline");
     run::output(Command::new(script).arg(part)).or_panic().trim().to_owned()
 }
 
 /// Loads an image of the last release on every node, and returns its reference.
-fn load_baseline_image(test: &Test, name: &str) -> String {
+pub(super) fn load_baseline_image(test: &Test, name: &str) -> String {
     let product = PROJECT_IMAGES.iter().find(|product| product.image == name).expect("it is one of ours");
     let (program, folder) = (baseline(product.bin), root().join("target/e2e/baseline"));
     let image =
@@ -72,8 +72,7 @@ fn start_pod(test: &Test, container: &Value, proxy: &str) {
 fn start_proxy(test: &Test, name: &str, proxy: &str) -> PathBuf {
     start_pod(test, &json!({ "name": name, "image": test.image("journal"), "args": ["run"] }), proxy);
     test.kubectl(&["wait", "--for=condition=Ready", "pod", name, "--timeout=3m"]);
-    let pid = test.local().container(&test.namespace, name, name).or_panic().pid;
-    format!("/proc/{pid}/root/run/synod/synod.sock").into()
+    test.local().container(&test.namespace, name, name).or_panic().socket()
 }
 
 /// The chart's installation, with the log `log`, and the images of the last release that it keeps using.

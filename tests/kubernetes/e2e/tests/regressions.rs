@@ -147,10 +147,9 @@ impl DiskFiller {
     /// Writes a file of so many bytes; `u64::MAX`: up to the last byte of the disk.
     fn fill(test: &Test, pod: &str, bytes: u64) -> DiskFiller {
         let member = test.local().container(&test.namespace, pod, "synod").expect("the member runs");
-        let data = format!("/proc/{}/root/data", member.pid);
+        let data = member.root().join("data");
         let folder = File::open(&data).expect("the tests may read their nodes' volumes");
-        let file =
-            File::create(format!("{data}/other")).expect("the tests may write to their nodes' volumes");
+        let file = File::create(data.join("other")).expect("the tests may write to their nodes' volumes");
         let mut filler = DiskFiller { folder, file };
         filler.write(bytes);
         filler

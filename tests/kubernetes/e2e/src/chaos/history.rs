@@ -38,11 +38,11 @@ impl Recorder {
             while ended.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
                 for pod in PODS.iter().filter(|pod| !dir.path().join(pod).exists()) {
                     let Ok(container) = cluster.container(&namespace, pod, "synod") else { continue };
-                    let (socket, link) =
-                        (format!("/proc/{}/root/run/synod/synod.sock", container.pid), dir.path().join(pod));
+                    let link = dir.path().join(pod);
                     // There is no link the first time.
                     drop(std::fs::remove_file(&link));
-                    std::os::unix::fs::symlink(socket, link).expect("a link in a temporary directory");
+                    std::os::unix::fs::symlink(container.socket(), link)
+                        .expect("a link in a temporary directory");
                 }
             }
         });

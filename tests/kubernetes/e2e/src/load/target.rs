@@ -42,11 +42,10 @@ impl Target {
                 Journal { command, terminate: Some(terminate), sidecar: None }
             }
             None => {
-                let pid = cluster.local().container(namespace, pod, "synod")?.pid;
-                let root = PathBuf::from(format!("/proc/{pid}/root"));
+                let sidecar = cluster.local().container(namespace, pod, "synod")?;
                 let mut command = Command::new(images::program_path(&crate::root(), "journal", Profile::Dev));
-                command.args(args).env("SYNOD_SOCKET", root.join("run/synod/synod.sock"));
-                Journal { command, terminate: None, sidecar: Some(root) }
+                command.args(args).env("SYNOD_SOCKET", sidecar.socket());
+                Journal { command, terminate: None, sidecar: Some(sidecar.root()) }
             }
         };
         journal.command.stdin(Stdio::null());
