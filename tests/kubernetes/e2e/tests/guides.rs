@@ -5,11 +5,14 @@
 mod page;
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use page::{On, PAGES, Shell, blocks, follow, follow_blocks, runbooks_of};
 use synod_e2e::Test;
 use synod_e2e::s3::S3Server;
+
+use super::last_release::{baseline, load_baseline_image};
 
 const README: &str = "README.md";
 const RELEASE: &str = "docs/operate/release.md";
@@ -44,52 +47,109 @@ kubectl() {
 }
 "#;
 
-#[test]
-#[ignore = "suite: e2e, needs: the local cluster"]
-fn guides_work_on_kubernetes() {
-    let test = Test::new("guides");
-    test.install_operator();
-    let root = synod_e2e::root();
-    let journal = test.image("journal");
-    // The program that docs/guides/state-machines.md builds.
-    let kv = test.example_image("kv-go");
-    let pods = format!("/namespaces/{}/pods/", test.namespace);
-    let s3 = S3Server::start("guides");
-    let image_command =
-        format!("synod-cluster --root {} image --name {}", root.display(), test.local().layout().name);
-    let known = |text: &str| {
-        text.replace("REGISTRY/journal:0.6.0", &journal)
-            .replace("REGISTRY/kv:0.6.0", &kv)
-            .replace("image: busybox:1", "image: localhost/busybox:1")
-            .replace("synod-cluster image", &image_command)
-            .replace("https://s3.example.com", &s3.endpoint())
-            .replace("/namespaces/default/pods/", &pods)
-    };
-    // Objects that one page creates are there for the next one.
-    let guides =
-        PAGES.iter().filter(|page| ![README, RELEASE, SITES].contains(page)).map(ToString::to_string);
-    for page in guides.chain(runbooks_of(&root)) {
-        follow_on_cluster(&test, &page, known);
+/// The tree that has the pages and their examples, and the version that they name.
+pub(super) struct Manual {
+    tree: PathBuf,
+    version: &'static str,
+}
+
+impl Manual {
+    pub(super) fn current() -> Manual {
+        Manual { tree: synod_e2e::root(), version: "0.6.0" }
+    }
+
+    /// Its reader has today's chart, operator and programs.
+    fn of_last_release() -> Manual {
+        Manual { tree: baseline("source").into(), version: "0.5.0" }
+    }
+
+    fn follow_guides(&self, test: &Test, journal: &str) {
+        test.install_operator();
+        let root = synod_e2e::root();
+        // The program that docs/guides/state-machines.md builds.
+        let kv = test.example_image("kv-go");
+        let pods = format!("/namespaces/{}/pods/", test.namespace);
+        let s3 = S3Server::start("guides");
+        let image_command =
+            format!("synod-cluster --root {} image --name {}", root.display(), test.local().layout().name);
+        let known = |text: &str| {
+            text.replace(&format!("REGISTRY/journal:{}", self.version), journal)
+                .replace(&format!("REGISTRY/kv:{}", self.version), &kv)
+                .replace("image: busybox:1", "image: localhost/busybox:1")
+                .replace("synod-cluster image", &image_command)
+                .replace("https://s3.example.com", &s3.endpoint())
+                .replace("/namespaces/default/pods/", &pods)
+        };
+        // Objects that one page creates are there for the next one.
+        let is_guide =
+            |page: &&&str| ![README, RELEASE, SITES].contains(page) && self.tree.join(page).exists();
+        let guides = PAGES.iter().filter(is_guide).map(ToString::to_string);
+        for page in guides.chain(runbooks_of(&self.tree)) {
+            self.follow(test, &page, known);
+        }
+    }
+
+    fn follow_readme(&self, test: &Test) {
+        test.install_operator();
+        // As `make cluster` does.
+        let curl = synod_cluster::images::readme_image(test.local().layout()).unwrap();
+        test.local().load_images(&[curl]).unwrap();
+        self.follow(test, README, str::to_owned);
+    }
+
+    fn follow_release_guide(&self, test: &Test) {
+        test.install_operator();
+        self.follow(test, RELEASE, |text| text.replace("image: busybox:1", "image: localhost/busybox:1"));
+    }
+
+    /// Runs a page's commands in the test's namespace. `known` replaces the page's placeholders.
+    pub(super) fn follow(&self, test: &Test, page: &str, known: impl Fn(&str) -> String) {
+        println!("following {page}");
+        let mut reader = Reader::start(test, page, SETUP);
+        let examples = reader.folder.join("examples");
+        fs::remove_file(&examples).unwrap();
+        symlink(self.tree.join("examples"), examples).unwrap();
+        follow(&self.tree, page, On::Cluster, &reader.folder, &mut reader.shell, known);
+        assert_yaml_is_valid(&reader.folder);
     }
 }
 
 #[test]
 #[ignore = "suite: e2e, needs: the local cluster"]
+fn guides_work_on_kubernetes() {
+    let test = Test::new("guides");
+    Manual::current().follow_guides(&test, &test.image("journal"));
+}
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
 fn readme_works_on_kubernetes() {
-    let test = Test::new("readme");
-    test.install_operator();
-    // As `make cluster` does.
-    let curl = synod_cluster::images::readme_image(test.local().layout()).unwrap();
-    test.local().load_images(&[curl]).unwrap();
-    follow_on_cluster(&test, README, str::to_owned);
+    Manual::current().follow_readme(&Test::new("readme"));
 }
 
 #[test]
 #[ignore = "suite: e2e, needs: the local cluster"]
 fn release_guide_works_on_kubernetes() {
-    let test = Test::new("release-guide");
-    test.install_operator();
-    follow_on_cluster(&test, RELEASE, |text| text.replace("image: busybox:1", "image: localhost/busybox:1"));
+    Manual::current().follow_release_guide(&Test::new("release-guide"));
+}
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn old_guides_still_work() {
+    let test = Test::new("old-guides");
+    Manual::of_last_release().follow_guides(&test, &load_baseline_image(&test, "journal"));
+}
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn old_readme_still_works() {
+    Manual::of_last_release().follow_readme(&Test::new("old-readme"));
+}
+
+#[test]
+#[ignore = "suite: e2e, needs: the local cluster"]
+fn old_release_guide_still_works() {
+    Manual::of_last_release().follow_release_guide(&Test::new("old-release-guide"));
 }
 
 /// The content of a file that a page asks its reader to save.
@@ -99,12 +159,9 @@ pub(super) fn file_on_page(page: &str, file: &str) -> String {
     block.unwrap_or_else(|| panic!("{page} has no {file}")).text
 }
 
-/// Runs a page's commands in the test's namespace. `known` replaces the page's placeholders.
-pub(super) fn follow_on_cluster(test: &Test, page: &str, known: impl Fn(&str) -> String) {
-    let mut reader = Reader::start(test, page, SETUP);
-    follow(&synod_e2e::root(), page, On::Cluster, &reader.folder, &mut reader.shell, known);
-    // Including the files for Prometheus.
-    for file in fs::read_dir(&reader.folder).unwrap().map(|file| file.unwrap().path()) {
+/// Checks the files that a reader has saved, including those for Prometheus.
+fn assert_yaml_is_valid(folder: &Path) {
+    for file in fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()) {
         if file.extension().is_some_and(|ending| ending == "yaml") {
             let text = fs::read_to_string(&file).unwrap();
             for document in serde_yaml::Deserializer::from_str(&text) {
@@ -138,7 +195,7 @@ impl Reader {
         let config = test.local().kubeconfig().display().to_string();
         let environment =
             [("PATH", path.join(":")), ("KUBECONFIG", config), ("NAMESPACE", test.namespace.clone())];
-        let folder = root.join("target/e2e/guides").join(page);
+        let folder = root.join("target/e2e/guides").join(&test.namespace).join(page);
         let _ = fs::remove_dir_all(&folder);
         fs::create_dir_all(&folder).unwrap();
         let mut shell = Shell::start(&root, &folder, &environment);

@@ -73,7 +73,7 @@ fn exclusive_released_chart_runs_the_readme() {
     test.try_helm(&["install", "synod", &chart, "--wait", "--timeout", "180s"], &no_values).unwrap();
     let curl = synod_cluster::images::readme_image(test.local().layout()).unwrap();
     test.local().load_images(&[curl]).unwrap();
-    crate::guides::follow_on_cluster(&test, "README.md", str::to_owned);
+    crate::guides::Manual::current().follow(&test, "README.md", str::to_owned);
     let pod = test.get("pod", "hello-0")["spec"].to_string();
     assert!(pod.contains(&format!("{address}/chart/synod-sidecar@sha256:")), "{pod}");
     test.try_helm(&["uninstall", "synod", "--wait"], &no_values).unwrap();
