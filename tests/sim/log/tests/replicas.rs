@@ -29,6 +29,15 @@ fn first_4000_seeds_pass() {
     sweep(1..=4_000);
 }
 
+/// Machines that skip the other entries of a shared log. In these runs a restore overtakes an answer, a verdict comes long after its
+/// skip, and a remote replica returns to its first member.
+#[test]
+fn many_skipped_entries_stop_no_correct_replica() {
+    for seed in [915, 3757, 2865, 1886] {
+        assert_eq!(run(&Plan::of(seed), false).violations, [], "seed {seed}");
+    }
+}
+
 #[test]
 fn a_run_is_a_function_of_its_seed() {
     let trace = |seed| run(&Plan::of(seed), true).trace;

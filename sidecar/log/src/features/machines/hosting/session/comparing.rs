@@ -250,7 +250,7 @@ impl Session {
     /// That matters only if they are invalid, so for a replica that has rejected an entry, the range ends at `answered`, the position
     /// of the replica's last answer.
     pub(super) fn note_unconfirmed(&mut self, answered: Index) {
-        let after = self.comparing.skipped.last().copied().unwrap_or(self.comparing.after);
+        let after = self.comparing.skipped.last().copied().unwrap_or_default().max(self.comparing.after);
         let mut through =
             if self.comparing.has_rejected { answered.min(self.last_input) } else { self.last_input };
         let is_probe = |pending: &&Pending| matches!(pending.task, Task::Probe(_) | Task::Compare { .. });

@@ -95,6 +95,11 @@ impl Session {
         }
     }
 
+    /// The position of the replica at its last answer.
+    pub(super) fn answered_through(&self) -> Index {
+        self.liveness.position
+    }
+
     /// Whether the stream has ended, and no successor is expected.
     pub(crate) fn is_gone(&self, now: Instant) -> bool {
         let Some(closed_for) = self.liveness.closed_at.map(|time| now.since(time)) else { return false };

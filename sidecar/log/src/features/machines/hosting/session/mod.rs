@@ -135,9 +135,12 @@ impl Session {
     /// Takes over from the replica's previous stream what the replica cannot say itself.
     pub(super) fn succeed(&mut self, previous: Session) {
         // The replica may have lost the stream before the order to stop reached it.
-        self.stop = previous.stop.filter(|stop| stop.cause.is_divergence());
-        // A remote replica may have been at another member meanwhile, which alone knows what it has skipped there.
-        let is_seamless = self.spec.applied <= previous.searched;
+        self.stop = previous.stop.clone().filter(|stop| stop.cause.is_divergence());
+        // A remote replica may have been at another member meanwhile, which alone knows what it has skipped there. That includes
+        // entries that this member had sent too, so only the replica's last answer shows how far it came here.
+        let watched_through =
+            if self.spec.is_remote { previous.answered_through() } else { previous.searched };
+        let is_seamless = self.spec.applied <= watched_through;
         if is_seamless && previous.spec.state == State::Valid && self.spec.state == State::Valid {
             self.comparing.continue_from(previous.comparing, self.spec.applied);
         }
