@@ -77,7 +77,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether the member takes part in its log, even if it has yet to catch up.
+    /// Whether the member is active or recovering. Either may have entries that a recovery must keep.
     pub fn is_participating(&self) -> bool {
         matches!(self.state, MemberState::Active | MemberState::Recovering)
     }
