@@ -10,7 +10,9 @@
 //! shares a slot, a message and a sync.
 
 mod application_watches;
+mod commands;
 mod disk;
+mod extents;
 mod groups;
 mod handle;
 mod in_flight;
@@ -36,11 +38,10 @@ pub use peers::Identity;
 pub(crate) use peers::Link;
 pub use reports::{ApplicationState, BrokenLink, ClusterHistory, StatusReport, StatusSummary};
 pub use slot_reads::PageSize;
-use synod_log::appends::{Resolver, Search, Step};
+use synod_log::appends::{Resolver, Search};
 use synod_log::encoding::DecodeError;
 use synod_log::query::TermKey;
 use synod_log::state_machine::SystemState;
-use synod_log::value::{Operation, SessionOperation};
 
 use crate::replica::files::store::HistoryStore;
 use crate::replica::memory_budget::MemoryBudget;
@@ -48,8 +49,9 @@ use crate::replica::page_cache::PageCache;
 use crate::replica::tag_index::TagIndex;
 use crate::replica::telemetry::Metrics;
 use crate::space::SpaceEstimate;
-use crate::storage::{IndexExtent, LogReader, Opened, StorageError};
-use disk::{DiskEvent, ViewJob, WriteJob, WriterJob};
+use crate::storage::{LogReader, Opened, StorageError};
+use disk::{ViewJob, WriteJob, WriterJob};
+use extents::PendingExtents;
 use pending::{Pending, Reply};
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
@@ -60,7 +62,7 @@ use synod_net::runtime::clock;
 use synod_paxos::status::Role;
 use synod_paxos::{
     Applied, DurableState, Incoming, Input, Instant, MemberId, Message, Node, Notice, Output, Rejection,
-    RequestId, SessionId, Slot, Write, WriteBatch,
+    RequestId, Slot, Write, WriteBatch,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 
@@ -110,31 +112,6 @@ fn limit_format_level(node: &mut Node, readable: u32) -> Result<(), DecodeError>
             Err(DecodeError::Unknown { what: "format level", found: level.into() })
         }
         _ => Ok(()),
-    }
-}
-
-/// Index extents of the slots that added entries: recorded when a slot is applied, written with the next write.
-struct PendingExtents {
-    new: Vec<IndexExtent>,
-    /// The slot up to which extents are recorded.
-    known_through: Slot,
-    /// The slot up to which extents are durable.
-    durable: Slot,
-}
-
-impl PendingExtents {
-    /// A snapshot replaced the log up to `slot`, which invalidates the extents recorded below it.
-    fn install(&mut self, slot: Slot) {
-        self.new.clear();
-        self.known_through = slot;
-    }
-
-    fn record(&mut self, applied: &Applied) {
-        self.known_through = applied.slot;
-        if let Ok(count @ 1..) = u32::try_from(applied.entries.len()) {
-            let skipped = applied.skipped.clone();
-            self.new.push(IndexExtent { first: applied.first, slot: applied.slot, count, skipped });
-        }
     }
 }
 
@@ -340,16 +317,6 @@ impl Driver {
         self.drain_outputs()
     }
 
-    /// Gives a new session a number that no one can guess.
-    fn with_random_session_id(operation: Operation) -> Operation {
-        if matches!(operation, Operation::Session(SessionOperation::Open))
-            && let Ok(number @ 1..) = clock::random_seed()
-        {
-            return Operation::Session(SessionOperation::OpenAs { session: SessionId(number) });
-        }
-        operation
-    }
-
     /// Gives the core the wall clock's time, and returns that of the monotonic clock.
     fn read_clocks(&mut self) -> Instant {
         self.node.set_wall_clock(clock::wall_time());
@@ -378,35 +345,6 @@ impl Driver {
             return 0;
         }
         (self.node.unwritten_bytes() + self.reader.unmoved_bytes()) as u64
-    }
-
-    /// Passes a client's operations with consecutive ids to the resolver. Those that need not wait go to the core together.
-    fn submit(&mut self, first: RequestId, operations: Vec<Operation>) {
-        let now = self.read_clocks();
-        let mut group = Vec::with_capacity(operations.len());
-        for (request, operation) in (first.0..).map(RequestId).zip(operations) {
-            if let Some(append) = operation.as_append() {
-                self.metrics.append_requests.inc();
-                self.metrics.append_entries.inc_by(append.entries.len() as u64);
-            }
-            match self.resolver.submit(request, operation, self.node.system()) {
-                Some(Step::Propose { request, operation }) => group.push((request, operation)),
-                Some(reply) => self.take_step(now, reply),
-                None => {}
-            }
-        }
-        self.node.handle(now, Input::Group(group));
-    }
-
-    fn take_step(&mut self, now: Instant, step: Step) {
-        match step {
-            Step::Propose { request, operation } => {
-                self.node.handle(now, Input::Command { request, operation })
-            }
-            Step::Reply { request, outcome } => {
-                self.replies.push((request, Reply::Proposal(outcome.map_err(Into::into))));
-            }
-        }
     }
 
     /// Hands the next batch of searches to the indexer, if that is idle.
@@ -440,103 +378,6 @@ impl Driver {
         for _ in 0..MAX_INPUTS {
             let Ok((message, _)) = self.messages.try_recv() else { break };
             self.handle_message(message);
-        }
-    }
-
-    fn handle_command(&mut self, command: Command) -> Result<(), Fatal> {
-        match command {
-            Command::Propose { request, operation, reply, permit } => {
-                let is_append = operation.as_append().is_some();
-                self.pending.insert(request, Pending::Proposal { reply, is_append, _permit: permit });
-                self.submit(request, vec![Self::with_random_session_id(operation)]);
-            }
-            Command::ProposeGroup(first, appends, group) => {
-                self.groups.insert(first, group);
-                self.submit(first, appends);
-            }
-            Command::SearchResults(results, searcher) => {
-                self.searcher = Some(searcher);
-                let now = self.read_clocks();
-                for step in self.resolver.finish_searches(results, self.node.system()) {
-                    self.take_step(now, step);
-                }
-            }
-            Command::Inspect(inspection) => (inspection.0)(self.node.system()),
-            Command::Read(request, consistency, reply) => {
-                self.pending.insert(request, Pending::Read(reply));
-                self.handle(Input::Read { request, consistency });
-            }
-            Command::Admin(request, command, reply) => {
-                self.pending.insert(request, Pending::Admin(reply));
-                self.handle(Input::Admin { request, command });
-            }
-            Command::Cancel(request) => self.cancel(request),
-            Command::Damaged(slot) => self.handle(Input::Damaged(slot)),
-            Command::DamagedSnapshot(slot) => self.handle(Input::DamagedSnapshot(slot)),
-            Command::Space { measured, reserve, full_peers } => {
-                self.space = SpaceEstimate::new(measured, reserve, self.pending_bytes_of_peers());
-                self.handle(Input::Volume(self.space.volume()));
-                self.handle(Input::FullDisks(full_peers));
-            }
-            Command::Status(reply) => drop(reply.send(self.report())),
-            Command::History(reply) => drop(reply.send(self.history())),
-            Command::ApplicationState(reply) => drop(reply.send(self.application())),
-            Command::LogView(reply) => drop(reply.send(self.log_view())),
-            Command::ListedPeers(members) => self.handle(Input::ListedPeers(members)),
-            Command::LinkUp(member, link) => {
-                let links = self.links.entry(member).or_default();
-                links.push(link);
-                if links.len() == 1 {
-                    self.handle(Input::PeerConnected(member));
-                }
-            }
-            Command::LinkDown(member, id) => self.on_link_down(member, id),
-            Command::PeerGone(member, incarnation) => {
-                // The peer's last messages must be handled before its end.
-                self.take_messages();
-                self.handle(Input::PeerGone { member, incarnation });
-            }
-            Command::Disk(event) => self.handle_disk_event(event)?,
-            // A writer that has failed reports that itself.
-            Command::Purge(job) => drop(self.writer.send(WriterJob::Purge(job))),
-            Command::SkipLogTime(span) => self.node.skip_log_time(span),
-            Command::SkipElectionTimeout => self.node.skip_election_timeout(clock::now()),
-            Command::Stop => self.stopping = true,
-        }
-        Ok(())
-    }
-
-    fn handle_disk_event(&mut self, event: DiskEvent) -> Result<(), Fatal> {
-        match event {
-            DiskEvent::Persisted(completed, indexed_through) => {
-                self.extents.durable = self.extents.durable.max(indexed_through);
-                if self.healing > 0 {
-                    self.healing -= 1;
-                    self.healed.send_modify(|times| *times += 1);
-                }
-                self.node.set_tail_readers(self.tail_readers.receiver_count() > 0);
-                self.handle(Input::Persisted(completed));
-            }
-            DiskEvent::ViewRecords { view, records, end } => {
-                self.handle(Input::ViewRecords { view, records, end });
-            }
-            DiskEvent::Snapshot { slot, state, damaged } => {
-                self.handle(Input::SnapshotRead { slot, state });
-                if damaged {
-                    self.handle(Input::DamagedSnapshot(slot));
-                }
-            }
-            DiskEvent::Failed(error) => return Err(error.into()),
-        }
-        Ok(())
-    }
-
-    fn on_link_down(&mut self, member: MemberId, id: u64) {
-        let Some(links) = self.links.get_mut(&member) else { return };
-        links.retain(|link| link.id() != id);
-        if links.is_empty() {
-            self.links.remove(&member);
-            self.handle(Input::PeerDisconnected(member));
         }
     }
 
