@@ -77,8 +77,8 @@ pub struct Report {
 }
 
 impl Report {
-    /// Whether the member is active or recovering. Either may have entries that a recovery must keep.
-    pub fn is_participating(&self) -> bool {
+    /// A member in either state may have entries that a recovery must keep.
+    pub fn is_active_or_recovering(&self) -> bool {
         matches!(self.state, MemberState::Active | MemberState::Recovering)
     }
 

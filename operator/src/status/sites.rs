@@ -23,7 +23,7 @@ pub(super) fn update(status: &mut PaxosClusterStatus, view: &View<'_>) {
 fn remote_member(view: &View<'_>, member: &ConfigMember) -> MemberStatus {
     // Without a quorum a survivor may not be healthy, so this field is what shows it to `kubectl synod admin recover`.
     let mut reports = view.observed.all_reports().map(|(_, report)| report);
-    let survivor = reports.find(|report| report.member == member.member && report.is_participating());
+    let survivor = reports.find(|report| report.member == member.member && report.is_active_or_recovering());
     MemberStatus {
         pod: member.name.clone(),
         incarnation: survivor.and_then(|report| i64::try_from(report.incarnation).ok()),

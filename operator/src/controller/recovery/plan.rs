@@ -223,7 +223,8 @@ fn describe_quorum(cluster: &Cluster, id: ClusterId) -> Option<String> {
     }
     let config = member_reports(cluster, id).filter_map(|(_, r)| r.config.as_ref()).max_by_key(|c| c.version);
     let votes = |r: &Report| config.is_none_or(|c: &Config| c.get(r.member).is_some_and(|m| m.voter));
-    let reachable = member_reports(cluster, id).filter(|(_, r)| votes(r) && r.is_participating()).count();
+    let reachable =
+        member_reports(cluster, id).filter(|(_, r)| votes(r) && r.is_active_or_recovering()).count();
     let voters = config.map(|c| c.voters().count()).filter(|voters| reachable >= majority(*voters))?;
     Some(format!("{reachable} of {voters} voters are reachable: that is a quorum, which will elect a leader"))
 }
@@ -261,7 +262,7 @@ fn check_survivors(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> 
     let named = survivors(spec);
     // This includes learners, which may have entries that no surviving voter has.
     let unnamed =
-        member_reports(cluster, id).find(|(_, r)| r.is_participating() && !named.contains(&r.member));
+        member_reports(cluster, id).find(|(_, r)| r.is_active_or_recovering() && !named.contains(&r.member));
     if let Some((pod, r)) = unnamed {
         return reject(format!(
             "member {} in {pod} has also survived: add it to spec.survivors, or entries that only it has would be lost",
