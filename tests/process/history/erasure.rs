@@ -47,24 +47,26 @@ fn frame_contents(bytes: &[u8], dictionary: &[u8]) -> Vec<Vec<u8>> {
 }
 
 /// Whether the text is in the bytes, or in any zstd frame among them. A frame may need a dictionary that another frame has.
-pub(crate) fn contains(bytes: &[u8], text: &str) -> bool {
+pub(crate) fn contains(bytes: &[u8], text: impl AsRef<[u8]>) -> bool {
+    let text = text.as_ref();
     let is_in_any = |contents: &[Vec<u8>]| contents.iter().any(|content| contains(content, text));
     let contents = frame_contents(bytes, &[]);
     let mut dictionaries = contents.iter().filter(|content| content.starts_with(&DICTIONARY_MAGIC));
-    memchr::memmem::find(bytes, text.as_bytes()).is_some()
+    memchr::memmem::find(bytes, text).is_some()
         || is_in_any(&contents)
         || dictionaries.any(|dictionary| is_in_any(&frame_contents(bytes, dictionary)))
 }
 
 /// The files below `path` that have the text. One that is removed meanwhile has nothing.
-pub(crate) fn files_with(path: &Path, text: &str) -> BTreeSet<String> {
+pub(crate) fn files_with(path: &Path, text: impl AsRef<[u8]>) -> BTreeSet<String> {
+    let text = text.as_ref();
     if let Ok(folder) = std::fs::read_dir(path) {
         return folder.flat_map(|file| files_with(&file.unwrap().path(), text)).collect();
     }
     let (bytes, name) = (Bytes::from(std::fs::read(path).unwrap_or_default()), path.display().to_string());
     let content =
         archive_content(bytes.clone()).or_else(|| history_content(&bytes, &name)).map_or(bytes, Bytes::from);
-    (contains(&content, text) || name.contains(text)).then_some(name).into_iter().collect()
+    (contains(&content, text) || contains(name.as_bytes(), text)).then_some(name).into_iter().collect()
 }
 
 /// Puts the secret into a payload, a header, a tag, a key, a rejected request, and an entry that another stream shares.

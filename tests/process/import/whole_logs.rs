@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::common::Cluster;
+use crate::history::erasure::files_with;
 use crate::machine_commands::{start_bank, wait_for_states};
 use std::time::Duration;
 use synod_client::testing::ClusterOptions;
@@ -175,6 +176,11 @@ fn values_of<'a>(name: &str, file: &'a str) -> Vec<&'a str> {
     file.match_indices(&start).filter_map(|(at, _)| file[at + start.len()..].split('"').next()).collect()
 }
 
+/// Whether a file of the member has the digest of an append, which is given as in an export.
+fn is_on_volume(member: &Member, digest: &str) -> bool {
+    !files_with(&member.data_dir, u128::from_str_radix(digest, 16).unwrap().to_le_bytes()).is_empty()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn no_digest_confirms_an_erased_entry_before_or_after_its_purge() {
@@ -185,15 +191,15 @@ async fn no_digest_confirms_an_erased_entry_before_or_after_its_purge() {
     for line in ["append --key kept other", removed, redacted] {
         client_command(member, line);
     }
-    let mixed = async |member: &Member| {
+    let mixed = async |member: &Member, first: &'static str, second: &'static str| {
         let deduplication = Deduplication::Key(IdempotencyKey::new("mixed"));
-        let entries = vec![NewEntry::new("public"), NewEntry::new("4321").tag("u:7")];
+        let entries = vec![NewEntry::new(first), NewEntry::new(second).tag("u:7")];
         member
             .client()
             .append_entries(entries, AppendOptions { deduplication, ..AppendOptions::default() })
             .await
     };
-    mixed(member).await.unwrap();
+    mixed(member, "public", "4321").await.unwrap();
     // The session of this client stays open, and has not confirmed the outcome.
     let client = member.client();
     client.append_entries(vec![NewEntry::new("8765").tag("u:7")], AppendOptions::default()).await.unwrap();
@@ -205,7 +211,10 @@ async fn no_digest_confirms_an_erased_entry_before_or_after_its_purge() {
         member.start();
         member.ready().await;
         if is_purged {
+            assert!(is_on_volume(member, digests[3]));
             admin_command(member, "purge --timeout 60s");
+            assert!(is_on_volume(member, digests[0]) && !is_on_volume(member, digests[3]));
+            assert!(mixed(member, "public", "4321").await.unwrap().duplicate);
         } else {
             client_command(member, "stream delete --erase u:7");
             wait_for_tail(member, 8).await;
@@ -224,7 +233,11 @@ async fn no_digest_confirms_an_erased_entry_before_or_after_its_purge() {
             let output = synod(new.dir.path(), &format!("{retry} --minted-at 1 --socket new.sock"), b"");
             assert!(stderr(&output).contains("FORGOTTEN/KEY"), "{output:?}");
         }
-        let error = mixed(&new.member).await.unwrap_err().to_string();
+        // A right guess of the erased entry gets the same answer as a wrong one.
+        for guess in ["4321", "0000"] {
+            assert!(mixed(&new.member, "public", guess).await.unwrap().duplicate);
+        }
+        let error = mixed(&new.member, "other", "4321").await.unwrap_err().to_string();
         assert!(error.contains("CONFLICT/KEY"), "{error}");
         new.run("append --key kept other");
         assert_eq!(new.entries(), entries);

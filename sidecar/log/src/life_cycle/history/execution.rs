@@ -2,6 +2,7 @@
 
 use super::filter::Filter;
 use super::garbage::is_worth_rewriting;
+use super::key_digests::KeyDigests;
 use super::manifest::{Content, HistoryFile, Layout, Manifest, RemoteCopy};
 use super::storage::{Source, Storage};
 use super::task::{FileFormat, Outcome, Removed, Task};
@@ -60,7 +61,9 @@ impl Task {
             Ok((index, logged)) => filter.apply(index, logged).map(Ok),
             Err(error) => Some(Err(error)),
         });
-        let mut remaining = remaining.peekable();
+        // Below format level 13, a member of 0.5.0 must be able to write the same file.
+        let digests = KeyDigests::new(if self.format.is_some() { self.range.through } else { Index(0) });
+        let mut remaining = digests.apply(remaining).peekable();
         if remaining.peek().is_none() {
             return Ok(None);
         }

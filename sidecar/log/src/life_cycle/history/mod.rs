@@ -25,6 +25,7 @@
 mod execution;
 mod filter;
 mod garbage;
+mod key_digests;
 mod manifest;
 mod state;
 mod state_token;
@@ -32,6 +33,7 @@ mod storage;
 mod streams;
 mod task;
 
+pub(crate) use key_digests::KeyDigests;
 pub use manifest::{Content, Expiry, FileKey, HistoryFile, Layout, LocalCopy, Manifest, RemoteCopy};
 pub use state::{Deletions, History, Progress, Purge, Tiering};
 pub use storage::{Source, Storage, StreamSummary};

@@ -20,6 +20,9 @@ pub struct KeyRecord<'a> {
 }
 
 impl KeyRecord<'_> {
+    /// Replaces the digest once a later entry of the append is gone.
+    pub const NO_DIGEST: u128 = 0;
+
     fn parse(bytes: &[u8]) -> Option<KeyRecord<'_>> {
         let (digest, rest) = bytes.split_first_chunk()?;
         let (entries, key) = rest.split_first_chunk()?;

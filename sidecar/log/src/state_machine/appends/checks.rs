@@ -60,7 +60,15 @@ impl Append {
     pub fn retry_of(&self, index: Index, entry: &Entry) -> Option<Result<Reply, IdentityRejected>> {
         let (own, stored) = (self.indexed_key()?, entry.key_record()?);
         let last = index.plus(u64::from(stored.entries) - 1);
-        entry.has_key(own.key).then_some(match own.digest == stored.digest {
+        let is_same = if stored.digest == KeyRecord::NO_DIGEST {
+            // Only what remains of the append can be compared.
+            let first = self.entries.first()?;
+            let has_same_content = first.payload == entry.payload && first.event_type() == entry.event_type();
+            own.entries == stored.entries && (has_same_content || entry.has_lost_content())
+        } else {
+            own.digest == stored.digest
+        };
+        entry.has_key(own.key).then_some(match is_same {
             true => Ok(Reply::Appended { first: index, last, duplicate: true }),
             false => Err(IdentityRejected::Reused),
         })

@@ -5,7 +5,7 @@
 //! which may have to be read. Each search has a budget, so that no request can stall the others.
 
 use crate::model::conditions::{Condition, IndexCheck, StateCheck};
-use crate::model::entry::{Entry, SystemEntryKind};
+use crate::model::entry::{Entry, KeyRecord, SystemEntryKind};
 use crate::model::limits;
 use crate::model::query::{Query, QueryItem, TermQuery};
 use crate::model::range::Range;
@@ -63,7 +63,7 @@ pub enum SearchResult {
     KeyFound {
         /// Its index.
         index: Index,
-        /// The entry; its payload may be left out.
+        /// The entry; its payload is left out if its key has a digest.
         entry: Entry,
         /// Whether it was deleted, redacted or removed.
         is_gone: bool,
@@ -115,9 +115,11 @@ impl Search {
             let key = source.hasher().key(key);
             match source.first_match(&TermQuery::of(key), self.key_clear_through, budget)? {
                 FirstMatch::Found(index) => {
-                    // Only the key's record is needed. The copy does not keep the entry's whole block in memory.
+                    // A digest stands for the payload. The copy does not keep the entry's whole block in memory.
                     let mut entry = source.entry(index)?.unwrap_or_default();
-                    entry.payload.clear();
+                    if entry.key_record().is_none_or(|record| record.digest != KeyRecord::NO_DIGEST) {
+                        entry.payload.clear();
+                    }
                     let is_redacted =
                         |visible: Entry| visible.system_kind() == Some(SystemEntryKind::Redacted);
                     let is_gone = source.view(index, entry.clone()).is_none_or(is_redacted);
