@@ -38,6 +38,25 @@ fn many_skipped_entries_stop_no_correct_replica() {
     }
 }
 
+/// Pods keep the state that a newer release has built. In the last run, that release differs amid frequent skips.
+#[test]
+fn a_stored_state_does_not_prevail_after_a_rollback() {
+    for seed in [5054, 7415, 5715] {
+        assert_eq!(run(&Plan::of(seed), false).violations, [], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_skipped_command_is_noticed_among_many_invalid_entries() {
+    assert_eq!(run(&Plan::of(4800), false).violations, []);
+}
+
+/// The older release has restored a checkpoint that lacks a command.
+#[test]
+fn a_skipped_command_blocks_no_release_that_has_applied_it() {
+    assert_eq!(run(&Plan::of(6172), false).violations, []);
+}
+
 #[test]
 fn a_run_is_a_function_of_its_seed() {
     let trace = |seed| run(&Plan::of(seed), true).trace;

@@ -332,7 +332,7 @@ impl Record {
             EventKind::Tested => self.roster.release_mut(&replica.release).is_tested = true,
             EventKind::Restored { checkpoint, fingerprint, is_scratch } => {
                 if !is_scratch {
-                    self.roster.note_restore(&replica.pod);
+                    self.roster.note_restore(&replica);
                 }
                 self.origins.retain(|index, _| listed.iter().any(|listed| listed.index == *index));
                 if listed.contains(&checkpoint)

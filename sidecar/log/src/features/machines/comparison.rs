@@ -6,6 +6,7 @@
 //! A difference stops a replica only if the digests are known to be comparable. A release may compute its digest in a new way, and an
 //! application's digest may depend on the order of a map, so equality must have been seen once before inequality means anything.
 
+use super::lineage::Age;
 use super::observation::{Fingerprint, Observation};
 use super::roster::{Cause, ReplicaName, Roster, Standing, Stop, Trust};
 use super::skips::Skips;
@@ -58,6 +59,10 @@ struct Reference {
     /// False if it comes only from a replica that has never agreed with another, whose volume may have had a wrong state.
     #[n(3)]
     is_verified: bool,
+    /// The [`Age::builder`] of that oldest replica.
+    #[cbor(n(4), default)]
+    #[serde(default)]
+    builder: u64,
 }
 
 /// A replica whose state is wrong after an index, and so are the checkpoints that it has saved since.
@@ -90,13 +95,17 @@ pub(super) struct Comparisons {
 struct Vote<'a> {
     replica: &'a ReplicaName,
     fingerprint: Fingerprint,
-    /// The last entry that any replica is known to have skipped.
+    /// The last entry that another replica may have skipped, unlike this one.
     last_skip: Index,
 }
 
 impl<'a> Vote<'a> {
     fn of(own: &'a Observation, skips: &Skips) -> Option<Vote<'a>> {
-        Some(Vote { replica: &own.replica, fingerprint: own.fingerprint?, last_skip: skips.last_reported })
+        Some(Vote {
+            replica: &own.replica,
+            fingerprint: own.fingerprint?,
+            last_skip: skips.last_unshared(own),
+        })
     }
 }
 
@@ -252,18 +261,19 @@ fn scheme(release: &str, fingerprint: Fingerprint, roster: &Roster) -> Option<u6
     fingerprint.is_digest.then(|| roster.release(release).map_or(u64::MAX, |release| release.scheme))
 }
 
-/// The fingerprint that most replicas of the oldest release have, or after a tie, that most of all replicas have.
+/// The fingerprint that most of the oldest replicas have, or after a tie, that most of all replicas have.
 fn prevailing(votes: &[Vote<'_>], roster: &Roster) -> Option<Reference> {
-    let age = |vote: &Vote<'_>| roster.number_of(&vote.replica.release);
+    let age = |vote: &Vote<'_>| roster.age_of(vote.replica);
     let oldest = votes.iter().map(age).min()?;
     let fingerprint =
         plurality(votes.iter().filter(|vote| age(vote) == oldest)).or_else(|| plurality(votes.iter()))?;
     let agreeing: Vec<&Vote<'_>> = votes.iter().filter(|vote| vote.fingerprint == fingerprint).collect();
-    let release = agreeing.iter().min_by_key(|vote| age(vote))?.replica.release.clone();
+    let first = agreeing.iter().min_by_key(|vote| age(vote))?;
+    let (release, builder) = (first.replica.release.clone(), age(first).builder);
     let is_confirmed = agreeing.len() > 1;
     let has_agreed = |vote: &&Vote<'_>| matches!(roster.standing(vote.replica.id), Standing::Agreed(_));
     let is_verified = is_confirmed || agreeing.iter().any(has_agreed);
-    Some(Reference { release, fingerprint, is_confirmed, is_verified })
+    Some(Reference { release, fingerprint, is_confirmed, is_verified, builder })
 }
 
 fn plurality<'a>(votes: impl Iterator<Item = &'a Vote<'a>>) -> Option<Fingerprint> {
@@ -277,13 +287,18 @@ fn plurality<'a>(votes: impl Iterator<Item = &'a Vote<'a>>) -> Option<Fingerprin
 }
 
 impl Reference {
+    fn age(&self, roster: &Roster) -> Age {
+        let release = roster.number_of(&self.release);
+        Age { builder: self.builder.max(release), release }
+    }
+
     fn judge(&self, vote: Vote<'_>, index: Index, roster: &mut Roster) -> Option<Divergence> {
         let ReplicaName { id, release, .. } = vote.replica;
         if vote.fingerprint == self.fingerprint {
-            roster.set_standing(*id, Standing::Agreed(index));
+            roster.note_agreement(vote.replica, self.builder, index);
             return None;
         }
-        let (own_age, other_age) = (roster.number_of(release), roster.number_of(&self.release));
+        let (own_age, other_age) = (roster.age_of(vote.replica), self.age(roster));
         let is_outweighed = own_age > other_age || own_age == other_age && self.is_confirmed;
         let trust = |release: &str| roster.release(release).map(|release| release.trust);
         let is_proof = self.fingerprint.is_digest
@@ -297,13 +312,15 @@ impl Reference {
         // But a wrong block may leave no release that can run. The release is not to blame for a state that it has found on a
         // volume or in a checkpoint, for a command that an older release has skipped, or if another of its replicas agrees.
         let agreed = if let Standing::Agreed(agreed) = roster.standing(*id) { Some(*agreed) } else { None };
-        let has_diverged_itself = agreed.is_some_and(|agreed| (vote.last_skip..index).contains(&agreed));
+        let since_skip = vote.last_skip.max(roster.last_wrong_skip)..index;
+        let has_diverged_itself = agreed.is_some_and(|agreed| since_skip.contains(&agreed));
         let has_matched_since_skip =
-            roster.release(release).is_some_and(|own| (vote.last_skip..index).contains(&own.matched_at));
+            roster.release(release).is_some_and(|own| since_skip.contains(&own.matched_at));
         // If the older release has two states itself, the newer one may have restored the wrong one.
         let is_undisputed =
             self.is_verified && roster.digest_stops(&self.release).all(|at| Some(at) < agreed);
-        if own_age > other_age && is_undisputed && has_diverged_itself && has_matched_since_skip {
+        let is_newer = own_age.release > other_age.release;
+        if is_newer && is_undisputed && has_diverged_itself && has_matched_since_skip {
             roster.release_mut(release).blocked_at = Some(index);
         }
         let after = agreed.unwrap_or_default();

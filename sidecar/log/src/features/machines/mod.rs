@@ -19,6 +19,7 @@ mod coverage;
 mod error;
 pub mod hosting;
 mod input;
+mod lineage;
 mod needs;
 mod observation;
 mod roster;

@@ -32,7 +32,7 @@ pub struct Observation {
     /// It has got this far.
     #[n(2)]
     pub through: Index,
-    /// The entries between those two that it has skipped as invalid.
+    /// The entries between those two that it has skipped as invalid, ascending.
     #[n(3)]
     pub skipped: Vec<Index>,
     /// Of its state at the round's index.
@@ -50,6 +50,6 @@ impl Observation {
     }
 
     pub(super) fn has_applied(&self, index: Index) -> bool {
-        self.after < index && index <= self.through && !self.skipped.contains(&index)
+        self.after < index && index <= self.through && self.skipped.binary_search(&index).is_err()
     }
 }

@@ -4,6 +4,7 @@
 //! the member notices a silent replica, and the leader notices a silent member.
 
 use super::coverage;
+use super::lineage::{Age, Lineage};
 use crate::model::entry::Entry;
 use crate::model::query::Query;
 use crate::model::range::Range;
@@ -278,6 +279,11 @@ pub struct Roster {
     /// For a machine that had states before its registration: the pods whose replicas have caught up since; the oldest first.
     #[n(5)]
     followers: Vec<String>,
+    #[cbor(n(6), default)]
+    lineage: Lineage,
+    /// The last entry for whose skip a replica was stopped. Others may have restored a checkpoint of that replica.
+    #[cbor(n(7), default)]
+    pub(super) last_wrong_skip: Index,
 }
 
 impl Roster {
@@ -318,6 +324,12 @@ impl Roster {
         own.filter(|stop| stop.cause == Cause::Digest).map(|stop| stop.index)
     }
 
+    /// The last replica of this release that has stopped because it could not restore any checkpoint.
+    pub(super) fn last_failed_restore(&self, release: &str) -> Option<&Stop> {
+        let has_failed = |stop: &&Stop| matches!(&stop.cause, Cause::Failed(method) if method == "restore");
+        self.stops.iter().filter(has_failed).rfind(|stop| stop.replica.release == release)
+    }
+
     /// The releases that may not start.
     pub fn blocked_releases(&self) -> impl Iterator<Item = &str> {
         self.releases.iter().filter(|(_, release)| release.blocked_at.is_some()).map(|(id, _)| id.as_str())
@@ -337,9 +349,8 @@ impl Roster {
     pub(super) fn saver(&self) -> Option<u64> {
         let candidates = self.running().map(|(listed, _)| listed).filter(|listed| listed.saves);
         let allowed = candidates.filter(|listed| self.blocked_at(&listed.name.release).is_none());
-        let best = allowed.min_by_key(|listed| {
-            (listed.lagging_at.is_some(), self.number_of(&listed.name.release), listed.name.id)
-        });
+        let best = allowed
+            .min_by_key(|listed| (listed.lagging_at.is_some(), self.age_of(&listed.name), listed.name.id));
         best.map(|listed| listed.name.id)
     }
 
@@ -378,6 +389,19 @@ impl Roster {
     /// A release that is forgotten counts as the newest.
     pub(super) fn number_of(&self, release: &str) -> u64 {
         self.release(release).map_or(u64::MAX, |release| release.number)
+    }
+
+    pub(super) fn age_of(&self, replica: &ReplicaName) -> Age {
+        self.lineage.age(&replica.pod, self.number_of(&replica.release))
+    }
+
+    /// The replica's state was equal, at this index, to one that the release with the number `builder` has built.
+    pub(super) fn note_agreement(&mut self, replica: &ReplicaName, builder: u64, index: Index) {
+        // A late answer of an ended replica says nothing about what its successor has done to the pod's state.
+        if self.running().any(|(listed, _)| listed.name.id == replica.id) {
+            self.lineage.note_equal(&replica.pod, builder.max(self.number_of(&replica.release)));
+        }
+        self.set_standing(replica.id, Standing::Agreed(index));
     }
 
     /// Whether the two releases are known to compute the same digest of a state.
@@ -455,7 +479,8 @@ impl Roster {
             self.members.insert(member, groups.clone());
         }
         for listed in groups.iter().flat_map(|group| &group.replicas) {
-            self.release_mut(&listed.name.release);
+            let release = self.release_mut(&listed.name.release).number;
+            self.lineage.note_running(&listed.name.pod, release);
         }
         let all = self.members.values().flatten().flat_map(|group| &group.replicas);
         let ids: BTreeSet<u64> = all.map(|listed| listed.name.id).collect();
@@ -490,12 +515,16 @@ impl Roster {
         if stop.cause.is_divergence() && stop.cause != Cause::Blocked && !self.is_tainted(pod) {
             push_bounded(&mut self.tainted_pods, pod.clone(), MAX_PODS);
         }
+        if matches!(stop.cause, Cause::Skipped | Cause::SkippedUnconfirmed) {
+            self.last_wrong_skip = self.last_wrong_skip.max(stop.index);
+        }
         self.stops.retain(|earlier| earlier.replica.pod != *pod);
         push_bounded(&mut self.stops, stop, MAX_STOPS);
     }
 
-    pub(super) fn note_restore(&mut self, pod: &str) {
-        self.tainted_pods.retain(|tainted| tainted != pod);
+    pub(super) fn note_restore(&mut self, replica: &ReplicaName) {
+        self.tainted_pods.retain(|tainted| *tainted != replica.pod);
+        self.lineage.note_equal(&replica.pod, self.number_of(&replica.release));
     }
 
     /// Lets a release start whatever its tests and digests have shown.

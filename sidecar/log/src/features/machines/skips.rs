@@ -29,7 +29,7 @@ pub(super) struct Skips {
     gaps: BTreeMap<Index, Index>,
     /// The last entry that any replica has reported as skipped, judged or not.
     #[n(4)]
-    pub(super) last_reported: Index,
+    last_reported: Index,
 }
 
 impl Skips {
@@ -62,6 +62,15 @@ impl Skips {
     fn gap_end(&self, index: Index) -> Option<Index> {
         let (through, after) = self.gaps.range(index..).next()?;
         (*after < index).then_some(*through)
+    }
+
+    /// The last entry that another replica may have skipped, although this one has not. Only such an entry can explain a difference
+    /// between their states, and in a shared log most skips are those of all replicas.
+    pub(super) fn last_unshared(&self, own: &Observation) -> Index {
+        let last_gap = self.gaps.last_key_value().map_or(Index(0), |(through, _)| *through);
+        let unknown_through = own.after.max(self.known_after).max(last_gap).min(self.last_reported);
+        let reported = self.skipped.iter().copied().chain([self.last_reported]);
+        reported.filter(|index| own.has_applied(*index)).fold(unknown_through, Index::max)
     }
 
     /// The first entry at which an observation contradicts the record, or skips what one of the `others` has applied.

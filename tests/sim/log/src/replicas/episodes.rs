@@ -132,7 +132,10 @@ impl Director<'_> {
         self.end_faults();
         self.await_agreement();
         let end = self.world.env.log.last_index();
-        let are_ready = |world: &World| world.pods.iter().all(|pod| is_ready(pod, end));
+        // The log does not learn that a pod which may not save has failed on a checkpoint, so only a command replaces that.
+        let are_ready = |world: &World| {
+            world.pods.iter().all(|pod| is_ready(pod, end) || !pod.place.may_save && !world.has_commands)
+        };
         if self.world.run_until(PROGRESS_TIMEOUT, are_ready) {
             return true;
         }
@@ -314,11 +317,9 @@ impl Director<'_> {
     fn fall_silent(&mut self) {
         (self.world.has_commands, self.world.has_neighbours) = (false, false);
         self.pause(seconds(20));
-        self.end_faults();
-        // A damaged checkpoint is replaced only after the next command, so `settle` requires progress once commands have resumed.
-        let end = self.world.env.log.last_index();
-        self.world.run_until(PROGRESS_TIMEOUT, |world| world.pods.iter().all(|pod| is_ready(pod, end)));
-        self.require_verification();
+        if self.settle() {
+            self.require_verification();
+        }
         self.world.has_commands = true;
     }
 

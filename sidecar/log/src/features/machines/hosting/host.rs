@@ -25,7 +25,8 @@ const PAUSE_PER_COST: u32 = 50;
 /// Further replicas are served, but not listed.
 const MAX_GROUPS: usize = 4;
 const MAX_LISTED: usize = 256;
-const MAX_REPORTED_EVENTS: usize = 64;
+/// An answer to a round may have 10 KiB, and a report must fit into an operation.
+const MAX_REPORTED_EVENTS: usize = 24;
 /// Without a quorum, older events are dropped.
 const MAX_EVENTS: usize = 1_024;
 

@@ -27,8 +27,8 @@ const VERDICT_TIMEOUT: Duration = Duration::from_secs(3);
 const SKIP_INTERVAL: Duration = Duration::from_secs(1);
 /// The number of skipped entries that a session remembers. A lagging replica delays the verdict on them for all.
 const MAX_SKIPS: usize = 1_024;
-/// The number of skipped entries in the answer to a round, which is stored in the log.
-const MAX_OBSERVED_SKIPS: usize = 32;
+/// The answer to a round, which is stored in the log, has the skipped entries that await a verdict, and this many before them.
+const JUDGED_SKIPS: usize = 32;
 /// All replicas hash their snapshots at the same index, and apply nothing meanwhile. Larger or slower ones are not compared.
 const MAX_HASHED_BYTES: u64 = 4 << 20;
 const MAX_HASH_TIME: Duration = Duration::from_millis(50);
@@ -223,14 +223,23 @@ impl Session {
         {
             self.comparing.first_round = None;
         }
-        self.observe(round, through, fingerprint, report.took);
+        self.observe(round, through, fingerprint, report.took, view);
     }
 
-    fn observe(&mut self, round: u64, through: Index, fingerprint: Option<Fingerprint>, took: Duration) {
+    fn observe(
+        &mut self,
+        round: u64,
+        through: Index,
+        fingerprint: Option<Fingerprint>,
+        took: Duration,
+        view: &View<'_>,
+    ) {
         let Comparing { after, skipped, answered, .. } = &mut self.comparing;
         *answered = round.max(*answered);
         let mut newest_first = skipped.range(..=through).rev().copied();
-        let mut listed = Vec::from_iter(newest_first.by_ref().take(MAX_OBSERVED_SKIPS));
+        let is_open = |index: &Index| comparisons(view).is_some_and(|known| !known.skips.is_judged(*index));
+        let count = newest_first.clone().take_while(is_open).count() + JUDGED_SKIPS;
+        let mut listed = Vec::from_iter(newest_first.by_ref().take(count));
         listed.reverse();
         let observation = Observation {
             replica: self.spec.name.clone(),
@@ -271,7 +280,7 @@ impl Session {
         if let Some((round, index)) =
             open.filter(|round| round.id > self.comparing.answered).zip(self.comparing.held_at)
         {
-            self.observe(round.id, index, None, Duration::ZERO);
+            self.observe(round.id, index, None, Duration::ZERO, view);
         }
     }
 
@@ -347,9 +356,7 @@ impl Session {
         for &rejected in indexes {
             self.comparing.add_rejection(rejected);
             // The session may forget this entry before its next review.
-            if comparisons(view).is_some_and(|comparisons| comparisons.skips.was_applied(rejected)) {
-                self.stop_because(Cause::Skipped, rejected);
-            }
+            self.stop_if_command(rejected, view);
         }
         let is_rare = self.comparing.last_hold.is_none_or(|time| view.now.since(time) >= SKIP_INTERVAL);
         let is_new = comparisons(view).is_some_and(|comparisons| !comparisons.skips.is_judged(index));
@@ -358,6 +365,13 @@ impl Session {
             self.pending.values().any(|pending| matches!(pending.task, Task::Save) && pending.index >= index);
         if (is_rare || will_be_saved) && is_new && self.spec.may_save && self.has_peers(view) {
             self.comparing.held_at = Some(index);
+        }
+    }
+
+    /// Stops the replica if others are known to have applied this entry, which it has skipped.
+    fn stop_if_command(&mut self, skipped: Index, view: &View<'_>) {
+        if comparisons(view).is_some_and(|comparisons| comparisons.skips.was_applied(skipped)) {
+            self.stop_because(Cause::Skipped, skipped);
         }
     }
 
@@ -385,10 +399,8 @@ impl Session {
         view: &View<'_>,
     ) -> Option<Result<Index, Stop>> {
         self.review(view);
+        self.stop_if_command(index, view);
         let skips = comparisons(view).map(|comparisons| &comparisons.skips);
-        if skips.is_some_and(|skips| skips.was_applied(index)) {
-            self.stop_because(Cause::Skipped, index);
-        }
         match self.departed_applier(index, view) {
             // The entry is older than this replica, so it was not merely caught in a broken stream.
             Some(_)

@@ -32,6 +32,8 @@ pub(super) struct Saving {
     idle_through: Index,
     /// A checkpoint that this replica cannot read, and must replace while it is the newest.
     unreadable: Option<Checkpoint>,
+    /// The last replica for whose failed start it has replaced a checkpoint.
+    replaced_for: Option<u64>,
     due_since: Option<Instant>,
     not_before: Instant,
     /// Since the last success.
@@ -48,6 +50,7 @@ impl Saving {
             saved: None,
             idle_through: Index(0),
             unreadable: None,
+            replaced_for: None,
             due_since: None,
             not_before: now,
             failures: 0,
@@ -128,6 +131,7 @@ impl Session {
         if !self.spec.may_save || !may_snapshot || self.searched < view.first_savable() {
             return None;
         }
+        self.replace_for_failed_start(view);
         let is_due = match view.newest() {
             None => true,
             Some(newest) if self.saving.unreadable == Some(newest) => {
@@ -141,6 +145,21 @@ impl Session {
             }
         };
         if is_due && !self.awaits_test(view) { self.begin_save(view) } else { None }
+    }
+
+    /// Replaces the newest checkpoint if a replica of this release could restore none. Without input no save would be due, and that
+    /// replica could not start before the next command.
+    fn replace_for_failed_start(&mut self, view: &View<'_>) {
+        let (Some(machine), Some(newest)) = (view.machine(), view.newest()) else { return };
+        let Some(failed) = machine.roster().last_failed_restore(&self.spec.name.release) else { return };
+        let is_listed = view.listed().iter().any(|listed| listed.index == failed.index);
+        if !is_listed || self.saving.replaced_for == Some(failed.replica.id) {
+            return;
+        }
+        if self.unsaved(newest, view) == 0 && self.is_saver(view) && !self.may_lack_a_command(view) {
+            self.saving.replaced_for = Some(failed.replica.id);
+            self.saving.replace(Some(newest));
+        }
     }
 
     /// Whether a purge waits for a checkpoint that this replica could save now.
