@@ -166,6 +166,14 @@ fn valid_base(message: &str) -> Option<Vec<u8>> {
             UpdateMachineRequest { name: "bank".into(), clear_stops: true, ..Default::default() }
                 .encode_to_vec()
         }
+        "FollowMachineRequest" => FollowMachineRequest {
+            name,
+            replica: 1,
+            release: "one".into(),
+            applied: Some(0),
+            ..Default::default()
+        }
+        .encode_to_vec(),
         "ClaimRequest" => ClaimRequest { queues: vec![name], ..Default::default() }.encode_to_vec(),
         "PutScheduleRequest" => {
             let config =

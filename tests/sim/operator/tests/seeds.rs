@@ -27,7 +27,7 @@ fn small_fixed_range_of_seeds_violates_no_invariant() {
 #[test]
 #[ignore = "suite: simulation"]
 fn fixed_range_of_seeds_reaches_every_fault_and_violates_no_invariant() {
-    let faults = run_range(100).faults;
+    let faults = run_range(200).faults;
     for (name, count) in faults.counts_by_name() {
         println!("{name:<30} {count:>7}");
     }
