@@ -9,7 +9,7 @@ use synod_log::value::{
     Append, Checkpoint, CheckpointOperation, ConsumerOperation, Identity, Operation, SessionOperation, Value,
 };
 use synod_paxos::messages::{Accept, SnapshotChunk, SnapshotRequest};
-use synod_paxos::{Digest, Index, Input, Message, Output, Rejection, RequestId, SessionId, Slot};
+use synod_paxos::{Digest, Incoming, Index, Input, Message, Output, Rejection, RequestId, SessionId, Slot};
 
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -266,6 +266,37 @@ fn snapshot_fetch_without_a_source_is_abandoned() {
     }
     assert_eq!(lab.status(3).applied, lab.status(1).applied);
     assert!(lab.member(3).disk.fetched.is_empty());
+}
+
+/// Each lost part doubles the time that a large message may take, and the parts that arrive in time must undo that.
+#[test]
+fn snapshot_fetch_waits_no_longer_after_each_lost_part() {
+    const PART_BYTES: u64 = 256 << 10;
+    let mut lab = lab_with_retention();
+    append_entries(&mut lab, 1..4, None);
+    lab.disconnect(3);
+    append_entries(&mut lab, 4..60, Some(3));
+    lab.connect(3);
+    let is_part = |incoming: &Incoming| matches!(incoming.message, Message::SnapshotChunk(_));
+    let (slot, mut offset) = (lab.member(1).disk.trim_through, 0);
+    let mut waits = Vec::new();
+    for _ in 0..4 {
+        for _ in 0..2 {
+            let bytes = vec![0; PART_BYTES as usize].into();
+            inject(&mut lab, 1, 3, SnapshotChunk { slot, total: 10 * PART_BYTES, digest: 9, offset, bytes });
+            lab.settle_losing(is_part);
+            offset += PART_BYTES;
+        }
+        lab.log.clear();
+        let has_asked_again = |_: &u32| {
+            lab.advance(HEARTBEAT_INTERVAL);
+            lab.settle_losing(is_part);
+            lab.log.iter().any(|line| line.contains(&format!("from byte {offset}")))
+        };
+        waits.push((1..1_000).find(has_asked_again).unwrap());
+    }
+    assert!(waits[0] > 5, "a part has an allowance of its own: {waits:?}");
+    assert!(waits.iter().all(|wait| *wait <= waits[0] + 2), "{waits:?}");
 }
 
 /// "Install: `promised`, accepted above s, identity and incarnation are never replaced or lowered. s <= applied:

@@ -404,6 +404,10 @@ impl Snapshots {
         }
         let end = part.end();
         next.parts.push(part.clone());
+        // Each lost part doubles the timeout, which would otherwise grow for the rest of a long transfer.
+        if let Some(requested_at) = next.requested_at {
+            shared.note_transit(part.bytes.len(), now.since(requested_at));
+        }
         (next.requested_at, next.since) = (Some(now), Some(now));
         if end < total {
             self.window.note_part(now, part.bytes.len());
