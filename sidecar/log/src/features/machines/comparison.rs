@@ -6,7 +6,7 @@
 //! A difference stops a replica only if the digests are known to be comparable. A release may compute its digest in a new way, and an
 //! application's digest may depend on the order of a map, so equality must have been seen once before inequality means anything.
 
-use super::lineage::Age;
+use super::builders::Age;
 use super::observation::{Fingerprint, Observation};
 use super::roster::{Cause, ReplicaName, Roster, Standing, Stop, Trust};
 use super::skips::Skips;

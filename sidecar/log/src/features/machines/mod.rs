@@ -13,13 +13,13 @@
 //! | [`hosting`] | what a member decides for the replicas that it serves; this is not replicated |
 
 mod apply;
+mod builders;
 mod command;
 mod comparison;
 mod coverage;
 mod error;
 pub mod hosting;
 mod input;
-mod lineage;
 mod needs;
 mod observation;
 mod roster;

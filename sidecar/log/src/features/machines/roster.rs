@@ -3,8 +3,8 @@
 //! Each member reports the whole list of the replicas that it serves, whenever that list changes. No heartbeat is written to the log:
 //! the member notices a silent replica, and the leader notices a silent member.
 
+use super::builders::{Age, Builders};
 use super::coverage;
-use super::lineage::{Age, Lineage};
 use crate::model::entry::Entry;
 use crate::model::query::Query;
 use crate::model::range::Range;
@@ -280,7 +280,7 @@ pub struct Roster {
     #[n(5)]
     followers: Vec<String>,
     #[cbor(n(6), default)]
-    lineage: Lineage,
+    builders: Builders,
     /// The last entry for whose skip a replica was stopped. Others may have restored a checkpoint of that replica.
     #[cbor(n(7), default)]
     pub(super) last_wrong_skip: Index,
@@ -392,14 +392,14 @@ impl Roster {
     }
 
     pub(super) fn age_of(&self, replica: &ReplicaName) -> Age {
-        self.lineage.age(&replica.pod, self.number_of(&replica.release))
+        self.builders.age(&replica.pod, self.number_of(&replica.release))
     }
 
     /// The replica's state was equal, at this index, to one that the release with the number `builder` has built.
     pub(super) fn note_agreement(&mut self, replica: &ReplicaName, builder: u64, index: Index) {
         // A late answer of an ended replica says nothing about what its successor has done to the pod's state.
         if self.running().any(|(listed, _)| listed.name.id == replica.id) {
-            self.lineage.note_equal(&replica.pod, builder.max(self.number_of(&replica.release)));
+            self.builders.note_equal(&replica.pod, builder.max(self.number_of(&replica.release)));
         }
         self.set_standing(replica.id, Standing::Agreed(index));
     }
@@ -480,7 +480,7 @@ impl Roster {
         }
         for listed in groups.iter().flat_map(|group| &group.replicas) {
             let release = self.release_mut(&listed.name.release).number;
-            self.lineage.note_running(&listed.name.pod, release);
+            self.builders.note_running(&listed.name.pod, release);
         }
         let all = self.members.values().flatten().flat_map(|group| &group.replicas);
         let ids: BTreeSet<u64> = all.map(|listed| listed.name.id).collect();
@@ -524,7 +524,7 @@ impl Roster {
 
     pub(super) fn note_restore(&mut self, replica: &ReplicaName) {
         self.tainted_pods.retain(|tainted| *tainted != replica.pod);
-        self.lineage.note_equal(&replica.pod, self.number_of(&replica.release));
+        self.builders.note_equal(&replica.pod, self.number_of(&replica.release));
     }
 
     /// Lets a release start whatever its tests and digests have shown.

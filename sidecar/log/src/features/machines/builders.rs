@@ -33,9 +33,9 @@ struct Builder {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
 #[cbor(transparent)]
 #[serde(transparent)]
-pub(super) struct Lineage(#[n(0)] Vec<Builder>);
+pub(super) struct Builders(#[n(0)] Vec<Builder>);
 
-impl Lineage {
+impl Builders {
     pub(super) fn age(&self, pod: &str, release: u64) -> Age {
         let known = self.0.iter().find(|builder| builder.pod == pod);
         Age { builder: known.map_or(release, |builder| builder.release.max(release)), release }
