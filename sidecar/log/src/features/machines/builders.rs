@@ -3,12 +3,11 @@
 //! Where replicas differ, the oldest release prevails. But a pod that stores its state keeps it through a rollback, and the older release
 //! then runs on what the newer one has done. Such a replica must not outvote one whose state the older release has built alone.
 
+use super::bounded::{MAX_PODS, push_bounded};
 use alloc::string::String;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
-
-const MAX_PODS: usize = 256;
 
 /// Orders replicas by the numbers of their releases. The lower one is older, and prevails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,14 +41,10 @@ impl Builders {
     }
 
     pub(super) fn note_running(&mut self, pod: &str, release: u64) {
-        if let Some(known) = self.0.iter_mut().find(|builder| builder.pod == pod) {
-            known.release = known.release.max(release);
-            return;
+        match self.0.iter_mut().find(|builder| builder.pod == pod) {
+            Some(known) => known.release = known.release.max(release),
+            None => push_bounded(&mut self.0, Builder { pod: pod.into(), release }, MAX_PODS),
         }
-        if self.0.len() >= MAX_PODS {
-            self.0.remove(0);
-        }
-        self.0.push(Builder { pod: pod.into(), release });
     }
 
     /// The pod's state is equal to one that no release after this one has changed.

@@ -137,7 +137,7 @@ impl Comparisons {
                 return None;
             }
             round.observations.retain(|earlier| !is_own(earlier));
-            if roster.running().any(|(listed, _)| listed.name.id == own.replica.id) {
+            if roster.is_running(own.replica.id) {
                 round.observations.push(own);
             }
             return None;
@@ -210,7 +210,7 @@ fn without_predecessors<'a>(votes: &[Vote<'a>], roster: &Roster) -> Vec<Vote<'a>
     let mut kept = Vec::new();
     for (position, vote) in votes.iter().enumerate() {
         let has_successor = votes[position + 1..].iter().any(|later| later.replica.pod == vote.replica.pod);
-        if !has_successor || roster.running().any(|(listed, _)| listed.name.id == vote.replica.id) {
+        if !has_successor || roster.is_running(vote.replica.id) {
             kept.push(*vote);
         }
     }

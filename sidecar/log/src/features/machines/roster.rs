@@ -3,6 +3,7 @@
 //! Each member reports the whole list of the replicas that it serves, whenever that list changes. No heartbeat is written to the log:
 //! the member notices a silent replica, and the leader notices a silent member.
 
+use super::bounded::{MAX_PODS, push_bounded};
 use super::builders::{Age, Builders};
 use super::coverage;
 use crate::model::entry::Entry;
@@ -19,7 +20,6 @@ use serde::{Deserialize, Serialize};
 
 const MAX_RELEASES: usize = 32;
 const MAX_STOPS: usize = 16;
-const MAX_PODS: usize = 256;
 
 /// Identifies a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize, Deserialize)]
@@ -303,6 +303,10 @@ impl Roster {
         all.filter(|(listed, _)| !matches!(self.standing(listed.name.id), Standing::Stopped(..)))
     }
 
+    pub(super) fn is_running(&self, id: u64) -> bool {
+        self.running().any(|(listed, _)| listed.name.id == id)
+    }
+
     /// Whether the same replicas are running in both rosters.
     pub(super) fn has_same_replicas(&self, other: &Roster) -> bool {
         self.running().map(|(listed, _)| listed.name.id).eq(other.running().map(|(listed, _)| listed.name.id))
@@ -398,10 +402,10 @@ impl Roster {
     /// The replica's state was equal, at this index, to one that the release with the number `builder` has built.
     pub(super) fn note_agreement(&mut self, replica: &ReplicaName, builder: u64, index: Index) {
         // A late answer of an ended replica says nothing about what its successor has done to the pod's state.
-        if self.running().any(|(listed, _)| listed.name.id == replica.id) {
+        if self.is_running(replica.id) {
             self.builders.note_equal(&replica.pod, builder.max(self.number_of(&replica.release)));
+            self.standings.insert(replica.id, Standing::Agreed(index));
         }
-        self.set_standing(replica.id, Standing::Agreed(index));
     }
 
     /// Whether the two releases are known to compute the same digest of a state.
@@ -503,7 +507,7 @@ impl Roster {
     }
 
     pub(super) fn set_standing(&mut self, id: u64, standing: Standing) {
-        if self.running().any(|(listed, _)| listed.name.id == id) {
+        if self.is_running(id) {
             self.standings.insert(id, standing);
         }
     }
@@ -554,11 +558,4 @@ impl Roster {
 fn current_replicas(groups: &[Group]) -> impl Iterator<Item = &ReplicaName> {
     let all = groups.iter().flat_map(|group| &group.replicas);
     all.filter(|listed| listed.lagging_at.is_none()).map(|listed| &listed.name)
-}
-
-fn push_bounded<T>(list: &mut Vec<T>, item: T, limit: usize) {
-    if list.len() >= limit {
-        list.remove(0);
-    }
-    list.push(item);
 }

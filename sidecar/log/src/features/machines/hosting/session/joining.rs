@@ -185,9 +185,7 @@ impl Session {
     }
 
     pub(super) fn is_listed(&self, view: &View<'_>) -> bool {
-        view.machine().is_some_and(|machine| {
-            machine.roster().running().any(|(listed, _)| listed.name.id == self.spec.name.id)
-        })
+        view.machine().is_some_and(|machine| machine.roster().is_running(self.spec.name.id))
     }
 
     /// Whether the start should wait. Once the replica is listed, newer ones know of it, and propose nothing that it lacks.
