@@ -57,6 +57,12 @@ fn a_skipped_command_blocks_no_release_that_has_applied_it() {
     assert_eq!(run(&Plan::of(6172), false).violations, []);
 }
 
+/// A faulty release's only replica answers a closed round twice.
+#[test]
+fn a_repeated_answer_verifies_no_replica() {
+    assert_eq!(run(&Plan::of(8459), false).violations, []);
+}
+
 #[test]
 fn a_run_is_a_function_of_its_seed() {
     let trace = |seed| run(&Plan::of(seed), true).trace;

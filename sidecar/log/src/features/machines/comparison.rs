@@ -63,6 +63,10 @@ struct Reference {
     #[cbor(n(4), default)]
     #[serde(default)]
     builder: u64,
+    /// The replica that had the fingerprint, if it was the only one.
+    #[n(5)]
+    #[serde(default)]
+    witness: Option<ReplicaName>,
 }
 
 /// A replica whose state is wrong after an index, and so are the checkpoints that it has saved since.
@@ -273,7 +277,8 @@ fn prevailing(votes: &[Vote<'_>], roster: &Roster) -> Option<Reference> {
     let is_confirmed = agreeing.len() > 1;
     let has_agreed = |vote: &&Vote<'_>| matches!(roster.standing(vote.replica.id), Standing::Agreed(_));
     let is_verified = is_confirmed || agreeing.iter().any(has_agreed);
-    Some(Reference { release, fingerprint, is_confirmed, is_verified, builder })
+    let witness = (!is_confirmed).then(|| first.replica.clone());
+    Some(Reference { release, fingerprint, is_confirmed, is_verified, builder, witness })
 }
 
 fn plurality<'a>(votes: impl Iterator<Item = &'a Vote<'a>>) -> Option<Fingerprint> {
@@ -290,6 +295,13 @@ impl Reference {
     fn age(&self, roster: &Roster) -> Age {
         let release = roster.number_of(&self.release);
         Age { builder: self.builder.max(release), release }
+    }
+
+    /// Whether the fingerprint comes only from this replica, or from an ended one whose volume it may have.
+    fn is_only_from(&self, replica: &ReplicaName, roster: &Roster) -> bool {
+        self.witness.as_ref().is_some_and(|witness| {
+            witness.id == replica.id || witness.pod == replica.pod && !roster.is_running(witness.id)
+        })
     }
 
     fn judge(&self, vote: Vote<'_>, index: Index, roster: &mut Roster) -> Option<Divergence> {
@@ -341,6 +353,10 @@ impl Verdict {
     fn judge_late(&self, vote: Vote<'_>, roster: &mut Roster) -> Option<Divergence> {
         let release = &vote.replica.release;
         let equal = self.references.iter().find(|reference| reference.fingerprint == vote.fingerprint);
+        // A replica answers a closed round again on each new stream.
+        if equal.is_some_and(|equal| equal.is_only_from(vote.replica, roster)) {
+            return None;
+        }
         if let Some(equal) = equal.filter(|_| vote.fingerprint.is_digest) {
             note_equal_digests(&equal.release, release, self.index, roster);
         }

@@ -29,6 +29,7 @@ pub(super) const NO_BROKEN_CHECKPOINT: &str = "a release with broken snapshots s
 pub(super) const ERASED: &str = "no checkpoint has what a purge has erased";
 pub(super) const IDLE: &str = "an idle machine saves nothing, and holds back nothing";
 pub(super) const VERIFIED: &str = "equal replicas are verified, even without input";
+pub(super) const NO_LONE_AGREEMENT: &str = "no replica verifies itself";
 pub(super) const PROGRESS: &str = "every start makes progress";
 
 /// How long two replicas may differ in the absence of faults: the interval of comparisons, and two rounds that time out.
@@ -127,7 +128,21 @@ impl Environment {
             }
         }
         self.check_states(replicas);
+        self.check_lone_replicas(replicas);
         self.check_checkpoints();
+    }
+
+    /// In an application with one pod, only the restore of a checkpoint can verify a replica.
+    fn check_lone_replicas(&mut self, replicas: &[&Replica]) {
+        if self.plan.local_pods + self.plan.remote_pods > 1 {
+            return;
+        }
+        for replica in replicas.iter().filter(|replica| replica.restored_at.is_none()) {
+            let standing = self.log.machine().map(|machine| machine.roster().standing(replica.id));
+            if matches!(standing, Some(Standing::Agreed(_))) {
+                self.violate(NO_LONE_AGREEMENT, replica.describe());
+            }
+        }
     }
 
     fn check_states(&mut self, replicas: &[&Replica]) {
