@@ -63,6 +63,12 @@ fn a_repeated_answer_verifies_no_replica() {
     assert_eq!(run(&Plan::of(8459), false).violations, []);
 }
 
+/// The release's first replica starts beside a member that has no command yet.
+#[test]
+fn a_lagging_member_does_not_test_a_release_with_the_empty_state() {
+    assert_eq!(run(&Plan::of(10182), false).violations, []);
+}
+
 #[test]
 fn a_run_is_a_function_of_its_seed() {
     let trace = |seed| run(&Plan::of(seed), true).trace;

@@ -238,8 +238,17 @@ impl Session {
         if !self.starting.has_applied && self.searched < view.last_index {
             return Some(self.advance(view));
         }
+        if self.may_miss_first_command(view) {
+            return Some(self.keep_alive(view).unwrap_or(Step::Wait { needs_entries: true }));
+        }
         self.spec.state = State::Undefined;
         Some(self.ask(Task::Test(None), Instruction::Test(None), view.now))
+    }
+
+    /// Whether the state may be empty only because this member lags. One that is cut off cannot find out, and must not delay the start.
+    fn may_miss_first_command(&self, view: &View<'_>) -> bool {
+        let is_empty = view.machine().is_some_and(|machine| machine.last_input(view.last_index) == Index(0));
+        is_empty && !self.has_reached_tail() && !view.is_cut_off
     }
 
     pub(super) fn test_in_scratch(&mut self, view: &View<'_>) -> Option<Step> {
