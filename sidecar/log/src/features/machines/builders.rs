@@ -3,7 +3,7 @@
 //! Where replicas differ, the oldest release prevails. But a pod that stores its state keeps it through a rollback, and the older release
 //! then runs on what the newer one has done. Such a replica must not outvote one whose state the older release has built alone.
 
-use super::bounded::{MAX_PODS, push_bounded};
+use super::bounded_lists::{MAX_PODS, push_bounded};
 use alloc::string::String;
 use alloc::vec::Vec;
 use minicbor::{Decode, Encode};

@@ -13,7 +13,7 @@
 //! | [`hosting`] | what a member decides for the replicas that it serves; this is not replicated |
 
 mod apply;
-mod bounded;
+mod bounded_lists;
 mod builders;
 mod command;
 mod comparison;

@@ -3,7 +3,7 @@
 //! Each member reports the whole list of the replicas that it serves, whenever that list changes. No heartbeat is written to the log:
 //! the member notices a silent replica, and the leader notices a silent member.
 
-use super::bounded::{MAX_PODS, push_bounded};
+use super::bounded_lists::{MAX_PODS, push_bounded};
 use super::builders::{Age, Builders};
 use super::coverage;
 use crate::model::entry::Entry;
