@@ -132,15 +132,20 @@ impl Environment {
         self.check_checkpoints();
     }
 
+    fn standing_of(&self, replica: &Replica) -> Option<&Standing> {
+        self.log.machine().map(|machine| machine.roster().standing(replica.id))
+    }
+
     /// In an application with one pod, only the restore of a checkpoint can verify a replica.
     fn check_lone_replicas(&mut self, replicas: &[&Replica]) {
         if self.plan.local_pods + self.plan.remote_pods > 1 {
             return;
         }
         for replica in replicas.iter().filter(|replica| replica.restored_at.is_none()) {
-            let standing = self.log.machine().map(|machine| machine.roster().standing(replica.id));
-            if matches!(standing, Some(Standing::Agreed(_))) {
-                self.violate(NO_LONE_AGREEMENT, replica.describe());
+            match self.standing_of(replica) {
+                Some(Standing::Agreed(_)) => self.violate(NO_LONE_AGREEMENT, replica.describe()),
+                Some(_) if replica.ready_at.is_some() => self.count(Situation::LoneReplicaUnverified),
+                _ => {}
             }
         }
     }
@@ -186,13 +191,14 @@ impl Environment {
     /// Without a scratch instance, only the restore at its start shows that a release's digests are comparable. That is lost if the
     /// member restarts before it can report it. The log lists such a replica as unverified until another of its release starts.
     fn was_never_comparable(&self, replica: &Replica) -> bool {
-        let standing = self.log.machine().map(|machine| machine.roster().standing(replica.id));
         let has_lost_restore = replica.restored_at.is_some_and(|(member, time)| {
             let mut restarts =
                 self.evidence.restarts.range((member, time)..(member, time.after(REPORT_TIME)));
             restarts.next().is_some()
         });
-        !self.plan.stores_position && has_lost_restore && standing == Some(&Standing::Unverified)
+        !self.plan.stores_position
+            && has_lost_restore
+            && self.standing_of(replica) == Some(&Standing::Unverified)
     }
 
     /// Whether the log can learn that only one of two replicas has skipped an entry. Without comparable digests, that needs a

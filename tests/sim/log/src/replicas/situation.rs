@@ -47,6 +47,7 @@ kinds! {
         StatesDiffered = "states_differed",
         SkipWithoutWitness = "skip_without_witness",
         NeverComparable = "never_comparable",
+        LoneReplicaUnverified = "lone_replica_unverified",
         StoppedByDigest = "stopped_by_digest",
         StoppedBySkip = "stopped_by_skip",
         StoppedByBlock = "stopped_by_block",
