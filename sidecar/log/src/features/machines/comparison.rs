@@ -54,8 +54,9 @@ struct Reference {
     release: String,
     #[n(1)]
     fingerprint: Fingerprint,
+    /// The replica that had the fingerprint, if it was the only one.
     #[n(2)]
-    is_confirmed: bool,
+    witness: Option<ReplicaName>,
     /// False if it comes only from a replica that has never agreed with another, whose volume may have had a wrong state.
     #[n(3)]
     is_verified: bool,
@@ -63,10 +64,6 @@ struct Reference {
     #[cbor(n(4), default)]
     #[serde(default)]
     builder: u64,
-    /// The replica that had the fingerprint, if it was the only one.
-    #[n(5)]
-    #[serde(default)]
-    witness: Option<ReplicaName>,
 }
 
 /// A replica whose state is wrong after an index, and so are the checkpoints that it has saved since.
@@ -208,13 +205,11 @@ impl Comparisons {
     }
 }
 
-/// Leaves out the vote of an ended replica whose pod has voted again. Both may have the state of one volume, which must not
-/// confirm itself.
+/// Leaves out the vote of an ended replica whose pod has voted again.
 fn without_predecessors<'a>(votes: &[Vote<'a>], roster: &Roster) -> Vec<Vote<'a>> {
     let mut kept = Vec::new();
     for (position, vote) in votes.iter().enumerate() {
-        let has_successor = votes[position + 1..].iter().any(|later| later.replica.pod == vote.replica.pod);
-        if !has_successor || roster.is_running(vote.replica.id) {
+        if !votes[position + 1..].iter().any(|later| roster.is_predecessor(vote.replica, later.replica)) {
             kept.push(*vote);
         }
     }
@@ -250,7 +245,7 @@ fn judge(
                     }
                 }
                 // To prevail by the age of its release is no agreement.
-                Some(reference) if !reference.is_confirmed && reference.fingerprint == vote.fingerprint => {}
+                Some(lone) if !lone.is_confirmed() && lone.fingerprint == vote.fingerprint => {}
                 Some(reference) => divergences.extend(reference.judge(*vote, index, roster)),
                 None => note_difference(*vote, index, roster),
             }
@@ -278,7 +273,7 @@ fn prevailing(votes: &[Vote<'_>], roster: &Roster) -> Option<Reference> {
     let has_agreed = |vote: &&Vote<'_>| matches!(roster.standing(vote.replica.id), Standing::Agreed(_));
     let is_verified = is_confirmed || agreeing.iter().any(has_agreed);
     let witness = (!is_confirmed).then(|| first.replica.clone());
-    Some(Reference { release, fingerprint, is_confirmed, is_verified, builder, witness })
+    Some(Reference { release, fingerprint, witness, is_verified, builder })
 }
 
 fn plurality<'a>(votes: impl Iterator<Item = &'a Vote<'a>>) -> Option<Fingerprint> {
@@ -297,11 +292,15 @@ impl Reference {
         Age { builder: self.builder.max(release), release }
     }
 
-    /// Whether the fingerprint comes only from this replica, or from an ended one whose volume it may have.
+    fn is_confirmed(&self) -> bool {
+        self.witness.is_none()
+    }
+
+    /// Whether the fingerprint comes only from this replica, or from its predecessor.
     fn is_only_from(&self, replica: &ReplicaName, roster: &Roster) -> bool {
-        self.witness.as_ref().is_some_and(|witness| {
-            witness.id == replica.id || witness.pod == replica.pod && !roster.is_running(witness.id)
-        })
+        let is_same =
+            |witness: &ReplicaName| witness.id == replica.id || roster.is_predecessor(witness, replica);
+        self.witness.as_ref().is_some_and(is_same)
     }
 
     fn judge(&self, vote: Vote<'_>, index: Index, roster: &mut Roster) -> Option<Divergence> {
@@ -311,7 +310,7 @@ impl Reference {
             return None;
         }
         let (own_age, other_age) = (roster.age_of(vote.replica), self.age(roster));
-        let is_outweighed = own_age > other_age || own_age == other_age && self.is_confirmed;
+        let is_outweighed = own_age > other_age || own_age == other_age && self.is_confirmed();
         let trust = |release: &str| roster.release(release).map(|release| release.trust);
         let is_proof = self.fingerprint.is_digest
             && trust(release) == Some(Trust::Reproducible)

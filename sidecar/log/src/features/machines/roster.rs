@@ -307,6 +307,11 @@ impl Roster {
         self.running().any(|(listed, _)| listed.name.id == id)
     }
 
+    /// Whether `earlier` has ended in the pod of `later`. Both may have the state of one volume, which must not confirm itself.
+    pub(super) fn is_predecessor(&self, earlier: &ReplicaName, later: &ReplicaName) -> bool {
+        earlier.pod == later.pod && !self.is_running(earlier.id)
+    }
+
     /// Whether the same replicas are running in both rosters.
     pub(super) fn has_same_replicas(&self, other: &Roster) -> bool {
         self.running().map(|(listed, _)| listed.name.id).eq(other.running().map(|(listed, _)| listed.name.id))
